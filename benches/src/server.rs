@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
+use swell_api::token::NewToken;
 use swell_loadgen::api::Api;
 use swell_model::principal::Role;
 use tokio::{
@@ -158,7 +159,7 @@ impl Server {
     /// Creates a token and returns its secret. A gateway's token is valid for all environments.
     pub async fn create_token(&self, role: Role, name: &str) -> Result<String> {
         let request =
-            json!({ "name": name, "role": role, "all_environments": role == Role::Gateway });
+            NewToken { all_environments: role == Role::Gateway, ..NewToken::new(name, role) };
         Ok(self.api()?.connect().await?.create_token(&request).await?)
     }
 

@@ -1,4 +1,6 @@
-//! A client of the HTTP API, with one kept-alive connection and one request at a time.
+//! A transport for the requests of `swell_client`, with one kept-alive connection and one request
+//! at a time. It has no failover, which would hide what a benchmark measures. Benchmarks also send
+//! plain HTTP over it, for example to etcd.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -10,6 +12,7 @@ use hyper::{
     header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue},
 };
 use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::{
     task::JoinHandle,
@@ -17,6 +20,7 @@ use tokio::{
 };
 
 use crate::{Error, connect::open_tcp};
+use swell_api::token::NewToken;
 
 /// The timeout for a whole request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
@@ -127,25 +131,33 @@ impl Connection {
         timeout(ANSWER_WITHIN, answered).await.map_err(timed_out)?
     }
 
-    /// Creates the token that `request` describes and returns its secret. Waits while the server
-    /// limits the rate.
+    /// Creates `token` and returns its secret. Waits while the server limits the rate.
     ///
     /// # Errors
     /// When the connection breaks or the server refuses.
-    pub async fn create_token(&mut self, request: &Value) -> Result<String, Error> {
+    pub async fn create_token(&mut self, token: &NewToken) -> Result<String, Error> {
         for _ in 0..ANSWER_WITHIN.as_secs() {
-            match self.json(Method::POST, "/v1/tokens", Some(request)).await {
+            match self.call(swell_client::api::create_token(token)).await {
                 Err(Error::Refused { status: 429, .. }) => sleep(Duration::from_secs(1)).await,
                 created => {
                     let missing = || Error::Message {
                         server: self.server,
                         what: "a token without a secret".to_owned(),
                     };
-                    return created?["token"].as_str().map(str::to_owned).ok_or_else(missing);
+                    return created?.token.ok_or_else(missing);
                 }
             }
         }
         Err(Error::TimedOut { doing: "creating a token".to_owned(), limit: ANSWER_WITHIN })
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &mut self,
+        request: swell_client::Request<T>,
+    ) -> Result<T, Error> {
+        let answer = self.json(request.method(), &request.target(), request.body()).await?;
+        serde_json::from_value(answer)
+            .map_err(|error| Error::Message { server: self.server, what: error.to_string() })
     }
 
     /// Sends and reads JSON. Any status other than success is an error.

@@ -56,8 +56,10 @@ pub fn allow(connections: u32) -> Result<(), Error> {
 /// for any server that is not on loopback.
 fn source(number: u32, server: SocketAddr) -> Option<IpAddr> {
     let offset = number / CONNECTIONS_PER_ADDRESS;
-    (server.ip().is_loopback() && server.is_ipv4() && offset > 0)
-        .then(|| IpAddr::V4(Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + offset)))
+    if !server.ip().is_loopback() || !server.is_ipv4() || offset == 0 {
+        return None;
+    }
+    Some(IpAddr::V4(Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + offset)))
 }
 
 async fn tcp(server: SocketAddr, number: u32) -> std::io::Result<TcpStream> {

@@ -9,12 +9,13 @@ use std::{
 };
 
 use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
-use serde_json::json;
+use swell_api::token::NewToken;
 use swell_model::{
     digest::Digest,
     fleet::{PeerInfo, PortRange, TargetInfo},
     identity::Applicant,
     ids::{IdError, TargetName},
+    principal::Role,
     wire::AgentId,
 };
 use swell_security::{JoinToken, MachineKey};
@@ -145,10 +146,13 @@ impl FleetOptions {
                 .map_err(|error| Error::Request(error.to_string()))?
                 .hello()
                 .info;
-            let request = json!({
-                "name": info.name, "role": "agent", "region": info.region, "zone": info.zone, "labels": info.labels,
-                "addresses": [info.address],
-            });
+            let request = NewToken {
+                region: Some(info.region),
+                zone: Some(info.zone),
+                labels: info.labels,
+                addresses: vec![info.address.to_string()],
+                ..NewToken::new(info.name.as_str(), Role::Agent)
+            };
             tokens.push((info.name, Credential::Token(connection.create_token(&request).await?)));
         }
         Ok(tokens)

@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{Error, api::Api, connect::open_tcp};
+use swell_api::event::EventQuery;
 
 /// The longest that the server may be silent. It sends a keep-alive comment more often than that.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -34,7 +35,8 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
     let stream = open_tcp(server, number).await?;
     let broken = |source| Error::Http { server, source };
     let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(broken)?;
-    let request = Request::get("/v1/events")
+    let path = swell_client::api::list_events(&EventQuery::default()).target();
+    let request = Request::get(&path)
         .header(HOST, server.to_string())
         .header(ACCEPT, "text/event-stream")
         .header(AUTHORIZATION, format!("Bearer {}", api.token))
@@ -46,7 +48,7 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
         let status = answer.status().as_u16();
         if status != 200 {
             let method = "GET".to_owned();
-            let path = "/v1/events".to_owned();
+
             return Err(Error::Refused { method, path, status, answer: String::new() });
         }
 

@@ -163,7 +163,7 @@ pub struct Rename {
 }
 
 /// Kind of resource that may have unfinished cleanup.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LeftoverKind {
     Pipeline,

@@ -208,9 +208,8 @@ pub struct SetSecret {
     /// that is current there now.
     pub vault: Option<String>,
     /// Replaces the whole scope. By default the scope stays unchanged.
-    // Parsed as a map first, because serde would also accept a list for a struct.
-    #[schema(value_type = Option<SecretScope>)]
-    pub scope: Option<Map<String, Value>>,
+    #[serde(default, deserialize_with = "scope_object")]
+    pub scope: Option<SecretScope>,
     /// Reason, recorded in the event log.
     pub why: Option<String>,
 }
@@ -257,4 +256,13 @@ pub struct RemoveSecret {
     pub environment: Option<EnvironmentName>,
     /// Removes the secret even if running releases use it.
     pub force: Option<bool>,
+}
+
+/// Accepts only an object or null. serde alone would also accept a list for a struct.
+fn scope_object<'de, D: serde::Deserializer<'de>>(
+    from: D,
+) -> Result<Option<SecretScope>, D::Error> {
+    let fields = Option::<Map<String, Value>>::deserialize(from)?;
+    let scope = fields.map(|fields| serde_json::from_value(fields.into()));
+    scope.transpose().map_err(serde::de::Error::custom)
 }

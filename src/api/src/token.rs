@@ -229,6 +229,24 @@ pub struct NewToken {
     pub why: Option<String>,
 }
 
+impl NewToken {
+    /// A token for the holder `name`, with the defaults of all other fields.
+    pub fn new(name: &str, role: Role) -> Self {
+        Self {
+            name: name.to_owned(),
+            role,
+            lifetime_ms: None,
+            region: None,
+            zone: None,
+            labels: BTreeMap::new(),
+            addresses: Vec::new(),
+            environments: Vec::new(),
+            all_environments: false,
+            why: None,
+        }
+    }
+}
+
 /// A new expiry of a token.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

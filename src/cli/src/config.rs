@@ -15,6 +15,7 @@ use super::{
     globals::Globals,
     output::ColorChoice,
 };
+use swell_client::Url;
 use swell_model::units::Millis;
 
 /// The name of the project file.
@@ -175,7 +176,7 @@ impl Settings {
     }
 
     /// The addresses in the setting `addr`; at least one.
-    pub fn servers(&self) -> Vec<reqwest::Url> {
+    pub fn servers(&self) -> Vec<Url> {
         self.value("addr")
             .unwrap_or_default()
             .split(',')
@@ -218,7 +219,7 @@ impl Settings {
 }
 
 fn check_addr(text: &str) -> Result<(), String> {
-    match reqwest::Url::parse(text) {
+    match Url::parse(text) {
         Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => Ok(()),
         _ => Err("write an address such as http://127.0.0.1:7400 or https://10.0.0.1:7400, several with commas between them"
             .to_owned()),
@@ -253,7 +254,8 @@ fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values
     }
 
     let variable = (sources.var)("SWELL_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
-    let named = globals.config_file.clone().or(variable).filter(|_| !globals.is_config_of_role);
+    let named =
+        if globals.is_config_of_role { None } else { globals.config_file.clone().or(variable) };
     match named {
         Some(path) => {
             let values = read(&path)?.ok_or_else(|| missing(&path))?;

@@ -6,7 +6,6 @@ use jiff::tz::TimeZone;
 
 use super::{
     check::Check,
-    client::Client,
     config::Settings,
     credentials,
     failure::Result,
@@ -16,6 +15,7 @@ use super::{
     recovery::Recovery,
     trust,
 };
+use swell_client::Client;
 use swell_system::clock::unix_ms;
 
 /// Functions that `main` supplies from crates that the client does not depend on.
@@ -70,7 +70,7 @@ impl Default for Pace {
             events_pause: Duration::from_millis(250),
             retry_every: Duration::from_secs(1),
             heartbeat_every: Duration::from_secs(10),
-            away_max: super::sse::AWAY_MAX,
+            away_max: swell_client::sse::AWAY_MAX,
         }
     }
 }
@@ -113,13 +113,14 @@ impl Context {
     /// PEM text `authorities`, or the system's if that is `None`.
     pub fn client_with(&self, token: Option<String>, authorities: Option<&str>) -> Result<Client> {
         let authorities = authorities.map(trust::parse).transpose()?.unwrap_or_default();
-        Client::new(
+        let output = Arc::clone(&self.output);
+        Ok(Client::new(
             self.settings.servers(),
             authorities,
             token,
             self.settings.request_timeout().as_duration(),
-            Arc::clone(&self.output),
-        )
+            Arc::new(move |warning: String| output.warn(warning)),
+        )?)
     }
 
     /// The CA certificates that were configured or stored for the server, as PEM.

@@ -14,6 +14,7 @@ use super::{
     failure::{Failure, Result, file_error},
     roles::default_data_dir,
 };
+use swell_client::Url;
 use swell_security::running_server;
 
 /// Stored tokens, by address of the server.
@@ -64,7 +65,7 @@ fn common_token(
 ) -> Result<Option<String>> {
     let mut tokens = addr.split(',').map(token_for).collect::<Result<Vec<_>>>()?;
     tokens.dedup();
-    Ok(tokens.pop().flatten().filter(|_| tokens.is_empty()))
+    Ok(if tokens.len() == 1 { tokens.remove(0) } else { None })
 }
 
 fn stored_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
@@ -87,7 +88,7 @@ fn known_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<
 /// The admin token of the server whose data directory is `folder`, if that server is running on
 /// this machine and listens at `addr`.
 fn local(folder: &Path, addr: &str) -> Option<String> {
-    let url = reqwest::Url::parse(addr).ok()?;
+    let url = Url::parse(addr).ok()?;
     let is_here = swell_system::sockets::is_loopback(url.host_str()?);
     let is_its = is_here && normal(&running_server::url(folder)?) == normal(addr);
     if is_its { read_secret(&folder.join("tokens/admin")).ok() } else { None }
@@ -167,7 +168,7 @@ pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
 
 /// The canonical form of an address.
 fn normal(addr: &str) -> String {
-    reqwest::Url::parse(addr)
+    Url::parse(addr)
         .map_or_else(|_| addr.to_owned(), |url| url.to_string().trim_end_matches('/').to_owned())
 }
 

@@ -5,6 +5,8 @@ use std::{fmt, io, process::ExitCode};
 
 use serde_json::{Value, json};
 
+use swell_client::{ClientError, ErrorKind};
+
 /// The exit codes, shared by all commands. The comment on each variant becomes its description in
 /// docs/reference/commands.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,18 +95,6 @@ impl Failure {
     /// Adds a clause to the sentence that says what failed.
     pub fn and_detail(mut self, clause: &str) -> Self {
         self.0.detail = format!("{}; {clause}", self.0.detail);
-        self
-    }
-
-    /// Adds the server's problem, which `--json` prints whole.
-    pub fn problem(mut self, problem: Value) -> Self {
-        self.0.problem = Some(problem);
-        self
-    }
-
-    /// Sets whether the server is at fault, rather than the request.
-    pub fn server_fault(mut self, is_server_fault: bool) -> Self {
-        self.0.is_server_fault = is_server_fault;
         self
     }
 
@@ -205,6 +195,21 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let ClientError { kind, code, detail, hint, problem, is_server_fault } = error;
+        let exit = match kind {
+            ErrorKind::Invalid => Exit::Usage,
+            ErrorKind::Conflict => Exit::Conflict,
+            ErrorKind::NotAllowed => Exit::NotAllowed,
+            ErrorKind::Unreachable => Exit::Unreachable,
+            ErrorKind::Failed => Exit::Failed,
+        };
+        let problem = problem.map(|problem| *problem);
+        Self(Box::new(Inner { exit, code, detail, hint, problem, is_server_fault }))
+    }
+}
+
 /// Converts errors of standard input and output. For files, use [`file_error`], which names the
 /// path.
 impl From<io::Error> for Failure {
@@ -218,6 +223,14 @@ impl From<io::Error> for Failure {
 /// such as "read".
 pub fn file_error(action: &str, path: &std::path::Path, error: &io::Error) -> Failure {
     Failure::new(Exit::Usage, "file", format!("failed to {action} `{}`: {error}", path.display()))
+}
+
+/// The failure of a command that waits for `subject`, and cannot tell whether `state` is a success.
+pub fn unknown_state(subject: &str, state: &str) -> Failure {
+    let detail =
+        format!("{subject} is `{state}`, a state that this version of swell does not know");
+    Failure::new(Exit::Failed, "not_understood", detail)
+        .hint("install the server's version of swell, which `swell cluster status` shows")
 }
 
 #[cfg(test)]

@@ -19,9 +19,7 @@
 //!
 //! Shared by all commands:
 //! - `context`: the output, settings, client and clock that a command uses
-//! - `client`, `response`, `retry`, `sse`: API requests, the result of one try, backoff between
-//!   retries, and event streams
-//! - `views`, `problem`: parsing the API's responses and errors
+//! - `input`: converts arguments for the requests of `swell_client`
 //! - `config`, `credentials`, `trust`: settings with their origin, tokens, and the CA certificates
 //!   of servers
 //! - `failure`, `check`: exit codes and failures, and results of `swell doctor`
@@ -35,7 +33,6 @@
 pub mod args;
 mod build_caps;
 mod check;
-mod client;
 mod commands;
 mod config;
 mod context;
@@ -46,23 +43,19 @@ mod follow;
 mod globals;
 pub mod help;
 mod human;
+mod input;
 mod interrupt;
 mod new_file;
 mod once;
 mod output;
 mod past_time;
-mod problem;
 pub mod recovery;
-mod response;
-mod retry;
 pub mod role_file;
 pub mod roles;
-mod sse;
 mod start;
 mod suggest;
 mod traffic;
 mod trust;
-mod views;
 
 pub use args::{Cli, Command};
 pub use check::Check;

@@ -13,6 +13,7 @@ use crate::{
     failure::{Exit, Failure, Result, file_error},
     human,
 };
+use swell_client::Download;
 
 /// How long a server may send nothing during the download of a backup.
 const STALL_MAX: Duration = Duration::from_secs(600);
@@ -49,7 +50,7 @@ impl<'a> NewFile<'a> {
 
     /// Appends the body of `response`, and returns its size in bytes. `what` names the content in
     /// error messages.
-    pub async fn receive(&mut self, mut response: reqwest::Response, what: &str) -> Result<u64> {
+    pub async fn receive(&mut self, mut response: Download, what: &str) -> Result<u64> {
         let mut size = 0;
         loop {
             let Ok(Ok(chunk)) = tokio::time::timeout(STALL_MAX, response.chunk()).await else {

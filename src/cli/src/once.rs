@@ -20,11 +20,11 @@ impl Once {
 
     /// Returns `text` unless it is empty or was said before, and records it as said.
     pub fn say<'t>(&mut self, text: &'t str) -> Option<&'t str> {
-        let is_new = !self.0.contains(text);
-        is_new.then(|| {
-            self.0.extend([text, "\n"]);
-            text
-        })
+        if self.0.contains(text) {
+            return None;
+        }
+        self.0.extend([text, "\n"]);
+        Some(text)
     }
 
     /// Returns `: text` to append to a subject, or an empty string if `text` was said before.

@@ -229,8 +229,9 @@ impl Output {
     }
 
     /// The name of a state in its color.
-    pub fn state(&self, state: &str) -> String {
-        self.paint(tone_of(state), state)
+    pub fn state(&self, state: impl fmt::Display) -> String {
+        let name = state.to_string();
+        self.paint(tone_of(&name), &name)
     }
 }
 

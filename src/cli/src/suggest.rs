@@ -1,8 +1,10 @@
 //! Suggestions for mistyped names: the most similar name among existing resources of the same kind.
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
-use super::{client::Client, failure::Failure, human};
+use super::{failure::Failure, human};
+use swell_api::{fleet_requests::TargetFilter, page::Page};
+use swell_client::{Client, Request, api};
 
 /// How many names are compared.
 const NAMES_MAX: usize = 1000;
@@ -17,20 +19,28 @@ pub async fn suggest(client: &Client, failure: Failure) -> Failure {
     else {
         return failure;
     };
-    let collection = match kind {
-        "pipeline" => "pipelines",
-        "environment" => "environments",
-        "target" => "targets",
-        "repository" => "repositories",
+    // If the list cannot be read, report the original failure without a suggestion.
+    let names = match kind {
+        "pipeline" => names(client, api::list_pipelines(), |view| view.name).await,
+        "environment" => names(client, api::list_environments(), |view| view.name).await,
+        "target" => {
+            names(client, api::list_targets(&TargetFilter::default()), |view| view.name).await
+        }
+        "repository" => names(client, api::list_repositories(), |view| view.name).await,
         _ => return failure,
     };
 
-    // If the list cannot be read, report the original failure without a suggestion.
-    let items = client.list(&["v1", collection], &[], NAMES_MAX).await.unwrap_or_default();
-    let names =
-        items.iter().filter_map(|item| item.get("name").and_then(Value::as_str).map(str::to_owned));
     match human::closest(name, names) {
         Some(meant) => failure.hint(format!("did you mean `{meant}`?")),
         None => failure,
     }
+}
+
+async fn names<T: DeserializeOwned>(
+    client: &Client,
+    request: Request<Page<T>>,
+    name_of: fn(T) -> String,
+) -> Vec<String> {
+    let items = client.list(request, NAMES_MAX).await.unwrap_or_default();
+    items.into_iter().map(|item| name_of(item.view)).collect()
 }

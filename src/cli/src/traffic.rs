@@ -69,9 +69,10 @@ pub fn is_baking(rollout: &RolloutView) -> bool {
 
 /// Describes where `rollout` has moved the traffic. `None` if it has moved none.
 pub fn position(rollout: &RolloutView) -> Option<String> {
-    let returned =
-        rollout.traffic_returned.then(|| format!("all traffic is back on {}", rollout.release));
-    returned.or_else(|| split(rollout).map(sentence))
+    if rollout.traffic_returned {
+        return Some(format!("all traffic is back on {}", rollout.release));
+    }
+    split(rollout).map(sentence)
 }
 
 /// The metrics of the new and the old release in the running bake.

@@ -1,16 +1,14 @@
 //! `swell promote | pause | resume | abort | retry`, `swell approve` and `swell override-freeze`:
 //! actions on an existing build or rollout.
 
-use serde_json::{Value, json};
-
 use super::{finish, hold};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     follow::{FollowArgs, FollowedResource, ResourceKind},
-    views,
 };
-use swell_api::rollout::RolloutView;
+use swell_api::{request::Why, rollout::RolloutView, rollout_requests::Promote};
+use swell_client::{Answer, Request, api};
 use swell_model::rollout::RolloutState;
 
 /// `swell promote ID`
@@ -67,34 +65,46 @@ pub struct RetryArgs {
 
 /// `swell promote`: skips the waiting time of the current gate.
 pub async fn promote(context: &Context, args: PromoteArgs) -> Result<Exit> {
-    let mut request = json!({ "force": args.force, "why": args.why });
-    if args.all {
-        request["all"] = true.into();
-    }
-    rollout(context, &args.id, "promote", request).await
+    require_rollout(&args.id, "promote")?;
+    let request = Promote { all: args.all, force: args.force, why: args.why };
+    let rollout = context.client()?.send(api::promote_rollout(&args.id, &request)).await?.convert();
+    report(context, &rollout)?;
+    // Promoting past the last gate ends the rollout, so the command exits with its result.
+    Ok(rollout.view.exit().unwrap_or(Exit::Done))
 }
 
 /// `swell pause`: pauses a rollout.
 pub async fn pause(context: &Context, args: PauseArgs) -> Result<Exit> {
-    rollout(context, &args.id, "pause", json!({ "why": args.why })).await
+    require_rollout(&args.id, "pause")?;
+    let request = api::pause_rollout(&args.id, &Why { why: args.why });
+    report(context, &context.client()?.send(request).await?.convert())?;
+    Ok(Exit::Done)
 }
 
 /// `swell resume`: resumes a paused rollout.
 pub async fn resume(context: &Context, args: ResumeArgs) -> Result<Exit> {
-    rollout(context, &args.id, "resume", json!({})).await
+    require_rollout(&args.id, "resume")?;
+    let request = api::resume_rollout(&args.id);
+    report(context, &context.client()?.send(request).await?.convert())?;
+    Ok(Exit::Done)
 }
 
 /// `swell abort`: cancels a build, or stops a rollout and reverts what it changed.
 pub async fn abort(context: &Context, args: AbortArgs) -> Result<Exit> {
-    match ResourceKind::named(&args.id)? {
-        ResourceKind::Build => {
-            done(context, ResourceKind::Build, &args.id, "cancel", json!({ "why": args.why })).await
-        }
-        ResourceKind::Rollout => {
-            done(context, ResourceKind::Rollout, &args.id, "abort", json!({ "why": args.why }))
-                .await
-        }
+    let kind = ResourceKind::named(&args.id)?;
+    let client = context.client()?;
+    let why = Why { why: args.why };
+    let aborted = match kind {
+        ResourceKind::Build => client.send(api::cancel_build(&args.id, &why)).await?.convert(),
+        ResourceKind::Rollout => client.send(api::abort_rollout(&args.id, &why)).await?.convert(),
+    };
+
+    report(context, &aborted)?;
+    if let FollowedResource::Rollout(rollout) = &aborted.view {
+        hold::mention(context, rollout);
     }
+    // An abort that ends a rollout has succeeded, whatever the final state.
+    Ok(Exit::Done)
 }
 
 /// `swell retry`: queues a failed build again and follows it.
@@ -107,8 +117,8 @@ pub async fn retry(context: &Context, args: RetryArgs) -> Result<Exit> {
         .hint("start another rollout with `swell deploy`"));
     }
     let client = context.client()?;
-    let build = client.post(&["v1", "builds", &args.build, "retry"], &json!({})).await?;
-    finish::started(context, &client, ResourceKind::Build, build, &args.follow).await
+    let build = client.send(api::retry_build(&args.build)).await?;
+    finish::started(context, &client, build.convert(), &args.follow).await
 }
 
 /// Arguments of `swell approve`.
@@ -133,32 +143,25 @@ pub struct OverrideFreezeArgs {
 
 /// Runs `swell approve`.
 pub async fn approve(context: &Context, args: ApproveArgs) -> Result<Exit> {
-    let_in(context, &args.id, ("approve", "is approved"), args.why).await
+    let request = api::approve_rollout(&args.id, &Why { why: args.why });
+    let_in(context, request, "is approved").await
 }
 
 /// Runs `swell override-freeze`.
 pub async fn override_freeze(context: &Context, args: OverrideFreezeArgs) -> Result<Exit> {
-    let_in(context, &args.id, ("override-freeze", "may begin during the freeze"), Some(args.why))
-        .await
+    let request = api::override_freeze(&args.id, &Why { why: Some(args.why) });
+    let_in(context, request, "may begin during the freeze").await
 }
 
 /// Sends an approval or a freeze override for a waiting rollout, and reports whether the rollout
 /// still waits for something else.
-async fn let_in(
-    context: &Context,
-    id: &str,
-    (action, effect): (&str, &str),
-    why: Option<String>,
-) -> Result<Exit> {
-    let value =
-        context.client()?.post(&["v1", "rollouts", id, action], &json!({ "why": why })).await?;
-    let RolloutView { release, environment, state, wait_code, waits_for, .. } =
-        views::read(&value)?;
-    let next = match waits_for
-        .filter(|_| state == RolloutState::Blocked && wait_code.as_deref() != Some("planning"))
-    {
-        Some(reason) => format!("it does not begin yet, because {reason}"),
-        None => format!("follow it with `swell status {id} --watch`"),
+async fn let_in(context: &Context, request: Request<RolloutView>, effect: &str) -> Result<Exit> {
+    let Answer { view, value } = context.client()?.send(request).await?;
+    let RolloutView { id, release, environment, state, wait_code, waits_for, .. } = view;
+    let is_blocked = state == RolloutState::Blocked && wait_code.as_deref() != Some("planning");
+    let next = match waits_for {
+        Some(reason) if is_blocked => format!("it does not begin yet, because {reason}"),
+        _ => format!("follow it with `swell status {id} --watch`"),
     };
 
     context
@@ -167,38 +170,21 @@ async fn let_in(
     Ok(Exit::Done)
 }
 
-async fn rollout(context: &Context, id: &str, action: &str, body: Value) -> Result<Exit> {
+fn require_rollout(id: &str, action: &str) -> Result<()> {
     if ResourceKind::named(id)? != ResourceKind::Rollout {
         return Err(Failure::usage(format!(
             "failed to {action} {id}: it is a build; only a rollout can be {action}d"
         ))
         .hint("`swell history` lists rollouts"));
     }
-    done(context, ResourceKind::Rollout, id, action, body).await
+    Ok(())
 }
 
-async fn done(
-    context: &Context,
-    kind: ResourceKind,
-    id: &str,
-    action: &str,
-    body: Value,
-) -> Result<Exit> {
-    let value = context.client()?.post(&["v1", kind.collection(), id, action], &body).await?;
-    let resource = FollowedResource::read(kind, &value)?;
-    context.output.result(&value, || {
-        let waiting = resource.waiting().map(|waiting| format!("; {waiting}")).unwrap_or_default();
-        if waiting.is_empty() {
-            resource.result()
-        } else {
-            format!("{}{waiting}\n", resource.sentence())
-        }
-    })?;
-
-    if action == "abort" {
-        hold::mention(context, &value)?;
-    }
-    // Promoting past the last gate ends the rollout, so `promote` exits with the rollout's result.
-    // An abort that ends a rollout has succeeded, whatever the final state.
-    Ok(resource.exit().filter(|_| action == "promote").unwrap_or(Exit::Done))
+/// Prints the state of a build or rollout after an action.
+fn report(context: &Context, answer: &Answer<FollowedResource>) -> Result<()> {
+    let resource = &answer.view;
+    context.output.result(&answer.value, || match resource.waiting() {
+        Some(waiting) => format!("{}; {waiting}\n", resource.sentence()),
+        None => resource.result(),
+    })
 }

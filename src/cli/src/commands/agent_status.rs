@@ -16,8 +16,8 @@ use crate::{
     failure::{Exit, Failure, Result},
     output::{info, table},
     roles::{AgentArgs, default_data_dir},
-    views,
 };
+use swell_client::Answer;
 use swell_model::fleet::{
     local_status::{LocalStatus, SOCKET},
     observation::InstanceObserved,
@@ -36,7 +36,7 @@ pub fn run(context: &Context, args: &AgentArgs) -> Result<Exit> {
         )
     })?;
 
-    let status: LocalStatus = views::read(&value)?;
+    let Answer { view: status, value } = Answer::<LocalStatus>::read(value)?;
     context.output.result(&value, || text(context, &status))?;
     Ok(Exit::Done)
 }

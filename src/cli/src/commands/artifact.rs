@@ -7,20 +7,19 @@ use std::{
     process::{Command, Stdio},
 };
 
-use serde_json::{Value, json};
-use tokio_util::io::ReaderStream;
+use serde_json::json;
 
 use super::{finish, provenance};
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result, file_error},
-    follow::{FollowArgs, ResourceKind},
+    follow::FollowArgs,
     human,
+    input::parse,
     output::{info, table},
-    views,
 };
-use swell_api::release::ArtifactView;
+use swell_api::release::{ArtifactFilter, ArtifactView, ImportQuery};
+use swell_client::{Answer, Client, api};
 use swell_model::{
     digest::Digest,
     pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
@@ -95,73 +94,69 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
         }
         ArtifactCommand::Key => provenance::key(context).await,
         ArtifactCommand::Verify(args) => provenance::verify(context, args).await,
-        ArtifactCommand::Ls(args) => {
-            // The server sorts artifacts by digest, so finding the newest requires reading all of
-            // them.
-            let items = context
-                .client()?
-                .list_all(&["v1", "artifacts"], &[("pipeline", args.pipeline)])
-                .await?;
-            let mut artifacts: Vec<ArtifactView> = views::read_all(&items)?;
-            artifacts.sort_by_key(|artifact| std::cmp::Reverse(artifact.created_at));
-
-            let now = context.now_ms();
-            let row = |artifact: ArtifactView| {
-                let bytes =
-                    if artifact.deleted_at.is_some() { "deleted" } else { "stored" }.to_owned();
-                let digest = human::short(&artifact.digest).to_owned();
-                let commit = human::short(&artifact.commit).to_owned();
-                [
-                    digest,
-                    artifact.pipeline,
-                    commit,
-                    human::bytes(artifact.size_bytes),
-                    human::ago(artifact.created_at, now),
-                    bytes,
-                ]
-            };
-
-            let header = ["DIGEST", "PIPELINE", "COMMIT", "SIZE", "STORED", "BYTES"];
-            context.output.result(&json!({ "items": items }), || {
-                table(
-                    header,
-                    artifacts.into_iter().map(row),
-                    "no artifacts; build one with `swell build PIPELINE`",
-                )
-            })?;
-            Ok(Exit::Done)
-        }
-        ArtifactCommand::Show { digest } => {
-            let client = context.client()?;
-            let value = client
-                .get(&["v1", "artifacts", &whole_digest(&client, &digest).await?], &[])
-                .await?;
-            let artifact: ArtifactView = views::read(&value)?;
-            let now = context.now_ms();
-            context.output.result(&value, || {
-                info([
-                    ("digest", artifact.digest),
-                    ("pipeline", artifact.pipeline),
-                    ("commit", artifact.commit),
-                    (
-                        "size",
-                        format!(
-                            "{}, {} unpacked",
-                            human::bytes(artifact.size_bytes),
-                            human::bytes(artifact.unpacked_bytes)
-                        ),
-                    ),
-                    ("manifest", artifact.manifest),
-                    ("stored", human::ago(artifact.created_at, now)),
-                    (
-                        "deleted",
-                        artifact.deleted_at.map(|at| human::ago(at, now)).unwrap_or_default(),
-                    ),
-                ])
-            })?;
-            Ok(Exit::Done)
-        }
+        ArtifactCommand::Ls(args) => list(context, args).await,
+        ArtifactCommand::Show { digest } => show(context, &digest).await,
     }
+}
+
+async fn list(context: &Context, args: ListArgs) -> Result<Exit> {
+    // The server sorts artifacts by digest, so finding the newest requires reading all of
+    // them.
+    let filter = ArtifactFilter { pipeline: Some(parse(&args.pipeline)?), ..Default::default() };
+    let (mut artifacts, items) =
+        Answer::unzip(context.client()?.list_all(api::list_artifacts(&filter)).await?);
+    artifacts.sort_by_key(|artifact| std::cmp::Reverse(artifact.created_at));
+
+    let now = context.now_ms();
+    let row = |artifact: ArtifactView| {
+        let bytes = if artifact.deleted_at.is_some() { "deleted" } else { "stored" }.to_owned();
+        let digest = human::short(&artifact.digest).to_owned();
+        let commit = human::short(&artifact.commit).to_owned();
+        [
+            digest,
+            artifact.pipeline,
+            commit,
+            human::bytes(artifact.size_bytes),
+            human::ago(artifact.created_at, now),
+            bytes,
+        ]
+    };
+
+    let header = ["DIGEST", "PIPELINE", "COMMIT", "SIZE", "STORED", "BYTES"];
+    context.output.result(&json!({ "items": items }), || {
+        table(
+            header,
+            artifacts.into_iter().map(row),
+            "no artifacts; build one with `swell build PIPELINE`",
+        )
+    })?;
+    Ok(Exit::Done)
+}
+
+async fn show(context: &Context, digest: &str) -> Result<Exit> {
+    let client = context.client()?;
+    let digest = whole_digest(&client, digest).await?;
+    let Answer { view: artifact, value } = client.send(api::get_artifact(&digest)).await?;
+    let now = context.now_ms();
+    context.output.result(&value, || {
+        info([
+            ("digest", artifact.digest),
+            ("pipeline", artifact.pipeline),
+            ("commit", artifact.commit),
+            (
+                "size",
+                format!(
+                    "{}, {} unpacked",
+                    human::bytes(artifact.size_bytes),
+                    human::bytes(artifact.unpacked_bytes)
+                ),
+            ),
+            ("manifest", artifact.manifest),
+            ("stored", human::ago(artifact.created_at, now)),
+            ("deleted", artifact.deleted_at.map(|at| human::ago(at, now)).unwrap_or_default()),
+        ])
+    })?;
+    Ok(Exit::Done)
 }
 
 /// Expands the prefix `text` to a full digest. Fails unless exactly one artifact matches.
@@ -177,9 +172,9 @@ async fn whole_digest(client: &Client, text: &str) -> Result<String> {
         return Err(Failure::usage(format!("`{text}` is not a digest")).hint(hint));
     }
 
-    let items = client.list(&["v1", "artifacts"], &[("prefix", bare.clone())], NAMED_MAX).await?;
-    let found: Vec<&str> =
-        items.iter().filter_map(|item| item.get("digest").and_then(Value::as_str)).collect();
+    let filter = ArtifactFilter { prefix: Some(bare.clone()), ..Default::default() };
+    let items = client.list(api::list_artifacts(&filter), NAMED_MAX).await?;
+    let found: Vec<&str> = items.iter().map(|item| item.view.digest.as_str()).collect();
     match found.as_slice() {
         [only] => Ok((*only).to_owned()),
         [] => Err(Failure::new(
@@ -215,22 +210,10 @@ async fn push(context: &Context, client: &Client, args: PushArgs) -> Result<Exit
         done.map_err(|error| Failure::new(Exit::Failed, "pack", error.to_string()))??;
     context.output.progress(format!("sending {}", human::bytes(size)));
 
-    let mut query = vec![("commit", commit), ("file_bytes", file_bytes.to_string())];
-    query.extend(git_ref.map(|name| ("ref", name)));
-    let build = client
-        .upload(&["v1", "pipelines", &pipeline, "artifacts"], &query, || body_of(&body))
-        .await?;
-    finish::started(context, client, ResourceKind::Build, build, &follow).await
-}
-
-/// Creates the request body for one try of an upload. Each body reads the file from the start, with
-/// its own offset.
-pub(super) fn body_of(file: &File) -> Result<reqwest::Body> {
-    let again = File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))?;
-    Ok(reqwest::Body::wrap_stream(ReaderStream::with_capacity(
-        tokio::fs::File::from_std(again),
-        256 << 10,
-    )))
+    let git_ref = git_ref.unwrap_or_else(|| "HEAD".to_owned());
+    let query = ImportQuery { commit: parse(&commit)?, git_ref, file_bytes };
+    let build = client.upload(api::import_artifact(&pipeline, &query), Some(&body)).await?;
+    finish::started(context, client, build.convert(), &follow).await
 }
 
 /// Reads and validates the pipeline file before anything is uploaded.

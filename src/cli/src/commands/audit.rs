@@ -5,17 +5,16 @@ use serde_json::json;
 
 use super::{events, or_dash};
 use crate::{
-    client::{Client, PAGE_ITEMS},
     context::Context,
     failure::{Exit, Failure, Result},
     human,
     output::table,
-    views,
 };
 use swell_api::{
-    cluster::{ChainView, ClusterView},
-    event::EventView,
+    cluster::ChainQuery,
+    event::{EventQuery, EventView, Only},
 };
+use swell_client::{Answer, Client, PAGE_ITEMS, api};
 use swell_model::{digest::Digest, event::EventSeq};
 
 /// Selection of entries to list.
@@ -61,15 +60,17 @@ fn checkpoint(text: &str) -> Result<(EventSeq, Digest), String> {
 /// Runs `swell audit`.
 pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
     let client = context.client()?;
-    let mut query = vec![("only", "audit".to_owned())];
-    query.extend(args.subject.map(|subject| ("subject", subject)));
+    let mut query =
+        EventQuery { only: Some(Only::Audit), subject: args.subject, ..Default::default() };
     match args.command {
         Some(AuditCommand::Verify { checkpoint }) => verify(context, &client, checkpoint).await?,
         Some(AuditCommand::Export { after }) => {
-            query.push(("after", after.to_string()));
-            let mut pages = client.pages(&["v1", "events"], &query);
+            query.after = Some(after.to_string());
+            let mut pages = client.pages(api::list_events(&query));
             while let Some(page) = pages.read(PAGE_ITEMS).await? {
-                page.iter().try_for_each(|event| context.output.print(&format!("{event}\n")))?;
+                for event in page {
+                    context.output.print(&format!("{}\n", event.value))?;
+                }
             }
         }
         None => {
@@ -80,7 +81,7 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
                     "entries up to {index}.0 were not searched; `swell audit export` prints all"
                 ));
             }
-            let entries: Vec<EventView> = views::read_all(&found)?;
+            let (entries, found) = Answer::unzip(found);
             let header =
                 ["SEQ", "WHEN", "WHO", "TOKEN", "FROM", "WHAT", "SUBJECT", "DETAIL", "WHY"];
             let none = if unsearched.is_some() {
@@ -145,15 +146,13 @@ async fn verify(
         )
     };
     if earlier.is_some() {
-        // `/v1/cluster` answers from the server's local state, which may lag behind the checkpoint.
+        // `get_cluster` answers from the server's local state, which may lag behind the checkpoint.
         // This read forces the server to catch up first.
-        client
-            .refusing_stale()
-            .get(&["v1", "audit", "chain"], &[("up_to", EventSeq::default().to_string())])
-            .await?;
+        let query = ChainQuery { after: None, up_to: Some(EventSeq::default().to_string()) };
+        client.refusing_stale().send(api::verify_audit_chain(&query)).await?;
     }
 
-    let cluster: ClusterView = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
+    let cluster = client.send(api::get_cluster()).await?.view;
     let earlier = earlier.map(|(seq, hash)| (seq.to_string(), hash.to_string(), "the checkpoint"));
     let mut at = EventSeq::default().to_string();
     let mut head = Digest::default().to_string();
@@ -162,9 +161,8 @@ async fn verify(
         earlier.into_iter().chain([(cluster.last_event, cluster.event_head, "state")])
     {
         while at != goal {
-            let query = [("after", at.clone()), ("up_to", goal.clone())];
-            let part: ChainView =
-                views::read(&client.get(&["v1", "audit", "chain"], &query).await?)?;
+            let query = ChainQuery { after: Some(at.clone()), up_to: Some(goal.clone()) };
+            let part = client.send(api::verify_audit_chain(&query)).await?.view;
             if part.events == 0 {
                 return Err(broken(format!("{source} names the event {goal}, which is missing")));
             }
@@ -177,7 +175,8 @@ async fn verify(
                     or_dash(part.broken_at)
                 ))
             })?;
-            (at, count) = (part.up_to, count + part.events as u64);
+            at = part.up_to;
+            count += part.events as u64;
         }
 
         if head != expected {

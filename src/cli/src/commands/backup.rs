@@ -5,21 +5,23 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::recover::{self, RecoverArgs, locally};
 use crate::{
     check::Check,
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result, file_error},
     human,
     new_file::NewFile,
     output::info,
     recovery::BackupFile,
-    views,
 };
-use swell_api::cluster::{AuthorityView, BackupStatusView};
+use swell_api::{
+    cluster::{BackupStatusView, NewBackup},
+    event::{EventQuery, EventView},
+};
+use swell_client::{Answer, Client, api};
 use swell_model::{
     backup::{BackupManifest, recipients_in},
     event::EventKind,
@@ -101,8 +103,8 @@ pub async fn seal_key(
     SealKeyCommand::Export { file }: SealKeyCommand,
 ) -> Result<Exit> {
     let mut out = NewFile::create(&file)?;
-    let answer = context.client()?.post(&["v1", "cluster", "seal-key"], &json!({})).await?;
-    out.write(format!("{}\n", views::read::<String>(&answer["seal_key"])?).as_bytes())?;
+    let answer = context.client()?.send(api::export_seal_key()).await?;
+    out.write(format!("{}\n", answer.view.seal_key).as_bytes())?;
     out.finish()?;
     context.output.result(&json!({ "file": file.to_string_lossy() }), || {
         format!("wrote the seal key to {}\n", file.display())
@@ -141,12 +143,12 @@ async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> 
 
     let client = context.client()?;
     let mut out = NewFile::create(file)?;
-    let response = client.download(&["v1", "backup"], &json!({ "recipients": recipients })).await?;
+    let response = client.download(api::create_backup(&NewBackup { recipients })).await?;
     let size = out.receive(response, "backup").await?;
     out.finish()?;
 
     let BackupStatusView { missing_objects, .. } =
-        views::read(&client.get(&["v1", "backup"], &[]).await?)?;
+        client.send(api::get_backup_status()).await?.view;
     let value = json!({ "file": file.to_string_lossy(), "size_bytes": size, "missing_objects": missing_objects });
     context
         .output
@@ -165,14 +167,18 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
 
     // The restored tables match the hashes in the manifest. The cluster recorded the manifest's
     // digest when it created the backup, so that event proves that it once had these tables.
-    let query =
-        [("subject", "cluster".to_owned()), ("after", manifest.point.last_event.to_string())];
+    let query = EventQuery {
+        subject: Some("cluster".to_owned()),
+        after: Some(manifest.point.last_event.to_string()),
+        ..Default::default()
+    };
     let digest = manifest.digest().to_string();
-    let is_its_end = |event: &Value| {
-        event["kind"] == EventKind::BackupCreated.as_str() && event["data"]["manifest"] == digest
+    let is_its_end = |event: &Answer<EventView>| {
+        event.view.kind == EventKind::BackupCreated.as_str()
+            && event.view.data.get("manifest") == Some(&digest)
     };
 
-    if !client.list(&["v1", "events"], &query, EVENTS_SEARCHED).await?.iter().any(is_its_end) {
+    if !client.list(api::list_events(&query), EVENTS_SEARCHED).await?.iter().any(is_its_end) {
         let detail = format!(
             "the backup can be restored, but the cluster at {} has no record of creating it",
             client.addr()
@@ -197,7 +203,7 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
 
 /// Whether the cluster's CA was rotated after `at`, by the cluster's clock.
 async fn is_rotated_since(client: &Client, at: u64) -> Result<bool> {
-    let authority: AuthorityView = views::read(&client.get_once(&["v1", "cluster", "ca"]).await?)?;
+    let authority = client.send_once(api::get_authority()).await?.view;
     Ok(authority.number > 1 && authority.created_at > at)
 }
 
@@ -260,9 +266,9 @@ fn lacks(objects: u64) -> String {
 /// The checks of `swell doctor` on backups and the seal key.
 pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
     let status: BackupStatusView =
-        match client.get_once(&["v1", "backup"]).await.and_then(|value| views::read(&value)) {
+        match client.send_once(api::get_backup_status()).await.map(|answer| answer.view) {
             Ok(status) => status,
-            Err(failure) => return vec![Check::from_failure("backup", &failure)],
+            Err(failure) => return vec![Check::from_failure("backup", &failure.into())],
         };
     let now = context.now_ms();
     let hint = "run `swell backup create`, or add `[backup]` to a server's file";

@@ -1,13 +1,14 @@
 //! `swell build`: builds a commit.
 
-use serde_json::json;
-
-use super::{body, finish, status};
+use super::{finish, status};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    follow::{FollowArgs, ResourceKind, follow},
+    follow::{FollowArgs, follow},
+    input::{parse, parse_optional},
 };
+use swell_api::build::CreateBuild;
+use swell_client::api;
 
 /// `swell build NAME`
 #[derive(Debug, clap::Args)]
@@ -56,24 +57,22 @@ pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
     }
 
     let client = context.client()?;
-    let request = body([
-        ("pipeline", Some(json!(args.pipeline))),
-        ("ref", args.git_ref.map(Into::into)),
-        ("commit", args.commit.map(Into::into)),
-        ("again", args.again.then(|| true.into())),
-    ]);
-    let mut build = client.post(&["v1", "builds"], &request).await?;
+    let request = CreateBuild {
+        pipeline: parse(&args.pipeline)?,
+        commit: parse_optional(args.commit)?,
+        git_ref: args.git_ref,
+        again: args.again,
+    };
+    let mut build = client.send(api::create_build(&request)).await?;
 
     if args.verify {
-        let first =
-            follow(context, &client, ResourceKind::Build, build, args.follow.timeout, false)
-                .await?;
+        let first = follow(context, &client, build.convert(), args.follow.timeout, false).await?;
         if first.resource.exit() != Some(Exit::Done) {
             context.output.result(&first.value, || first.resource.sentence() + "\n")?;
             return Ok(first.exit);
         }
         context.output.progress(first.resource.sentence());
-        build = client.post(&["v1", "builds", first.resource.id(), "verify"], &json!({})).await?;
+        build = client.send(api::verify_build(first.resource.id())).await?;
     }
-    finish::started(context, &client, ResourceKind::Build, build, &args.follow).await
+    finish::started(context, &client, build.convert(), &args.follow).await
 }

@@ -2,18 +2,20 @@
 
 use std::{fs, path::PathBuf, time::Duration};
 
-use serde::Serialize;
 use serde_json::json;
 
 use crate::{
-    client::Client,
     context::Context,
-    failure::{Exit, Failure, Result, file_error},
+    failure::{Exit, Failure, Result, file_error, unknown_state},
     human,
+    input::{parse, parse_optional},
     output::table,
-    views,
 };
-use swell_api::certificate::{CertificateState, CertificateView, order_hint};
+use swell_api::{
+    certificate::{CertificateRequest, CertificateState, CertificateView, order_hint},
+    open::Open,
+};
+use swell_client::{Answer, Client, api};
 use swell_model::certificate::HostName;
 
 /// The longest wait for an order, in seconds.
@@ -35,7 +37,7 @@ pub enum CertCommand {
 }
 
 /// `swell cert add HOST`
-#[derive(Debug, clap::Args, Serialize)]
+#[derive(Debug, clap::Args)]
 pub struct AddArgs {
     /// Host name, such as shop.example.com
     host: HostName,
@@ -52,7 +54,6 @@ pub struct AddArgs {
     /// PEM file of the CA certificate that verifies the authority's HTTPS [default: the system's
     /// CAs]
     #[arg(long, value_name = "FILE")]
-    #[serde(skip)]
     authority_ca: Option<PathBuf>,
     /// Email address for notices from the authority
     #[arg(long, value_name = "ADDRESS")]
@@ -65,7 +66,6 @@ pub struct AddArgs {
     eab_secret: Option<String>,
     /// Do not wait until the certificate is issued
     #[arg(long)]
-    #[serde(skip)]
     detach: bool,
 }
 
@@ -74,16 +74,16 @@ pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
     let client = context.client()?;
     let (value, certificates) = match command {
         CertCommand::Add(args) => {
-            let value = add(context, &client, args).await?;
-            let added = views::read(&value)?;
-            (value, vec![added])
+            let added = add(context, &client, args).await?;
+            (added.value, vec![added.view])
         }
         CertCommand::Ls => {
-            let items = client.list_all(&["v1", "certificates"], &[]).await?;
-            (json!({ "items": items }), views::read_all(&items)?)
+            let (certificates, items) =
+                Answer::unzip(client.list_all(api::list_certificates()).await?);
+            (json!({ "items": items }), certificates)
         }
         CertCommand::Rm { host } => {
-            client.change(&["v1", "certificates", host.as_str()], &[], None).await?;
+            client.send(api::remove_certificate(host.as_str())).await?;
             context.output.result(&json!({ "removed": host }), || {
                 format!("removed the certificate of {host}\n")
             })?;
@@ -102,7 +102,7 @@ pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
         [
             one.host,
             one.environment,
-            one.state.name().to_owned(),
+            one.state.to_string(),
             expires,
             next,
             human::printable(one.failure.as_deref().unwrap_or("-")),
@@ -116,26 +116,38 @@ pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
 }
 
 /// Returns the certificate once it is issued.
-async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_json::Value> {
+async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<Answer<CertificateView>> {
     let read =
         |path: &PathBuf| fs::read_to_string(path).map_err(|error| file_error("read", path, &error));
-    let mut body = json!(args);
-    body["ca"] = json!(args.authority_ca.as_ref().map(read).transpose()?);
-
-    let mut value = client.post(&["v1", "certificates"], &body).await?;
+    let body = CertificateRequest {
+        host: args.host.clone(),
+        environment: parse(&args.environment)?,
+        gateways: args.gateways.into_iter().collect(),
+        authority: args.authority,
+        ca: args.authority_ca.as_ref().map(read).transpose()?,
+        email: args.email,
+        eab_key_id: args.eab_key_id,
+        eab_secret: parse_optional(args.eab_secret)?,
+    };
+    let mut answer = client.send(api::request_certificate(&body)).await?;
     context.output.progress(format!("ordering a certificate for {}", args.host));
     for _ in 0..WAIT_MAX_S {
-        match views::read(&value)? {
+        match &answer.view {
             CertificateView { failure: Some(why), .. } => {
-                return Err(Failure::new(Exit::Failed, "order_failed", human::printable(&why))
-                    .hint(order_hint(&why)));
+                return Err(Failure::new(Exit::Failed, "order_failed", human::printable(why))
+                    .hint(order_hint(why)));
             }
-            CertificateView { state: CertificateState::Ordering, .. } if !args.detach => {
+            CertificateView { state: Open::Known(CertificateState::Ordering), .. }
+                if !args.detach =>
+            {
                 tokio::time::sleep(Duration::from_secs(1)).await
             }
-            _ => return Ok(value),
+            CertificateView { state: Open::Unknown(state), .. } if !args.detach => {
+                return Err(unknown_state("the certificate", state));
+            }
+            _ => return Ok(answer),
         }
-        value = client.get(&["v1", "certificates", args.host.as_str()], &[]).await?;
+        answer = client.send(api::get_certificate(args.host.as_str())).await?;
     }
     Err(Failure::new(Exit::Failed, "order_pending", "the order still waits for its turn")
         .hint("`swell cert ls` shows its end"))

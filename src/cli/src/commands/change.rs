@@ -4,16 +4,16 @@
 //! confirmation if something would stop or be lost. It then makes the change, and waits until the
 //! affected instances and records are gone.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{body, choose, poll};
+use super::{choose, poll};
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
-    human, views,
+    human,
 };
-use swell_api::lifecycle::{ImpactView, LeftoversView};
+use swell_api::lifecycle::{ImpactView, LeftoverKind, LeftoversView, Rename};
+use swell_client::{Answer, Client, Request, api};
 use swell_model::units::Millis;
 
 /// The flags of commands that change a resource on which others may depend.
@@ -30,6 +30,26 @@ pub struct ChangeArgs {
     pub timeout: Millis,
 }
 
+/// The arguments of every `rename` subcommand.
+#[derive(Debug, clap::Args)]
+pub struct RenameArgs {
+    /// Current name of the resource
+    name: String,
+    /// New name of the resource
+    new_name: String,
+    #[command(flatten)]
+    flags: ChangeArgs,
+}
+
+/// The arguments of every `rm` subcommand that first shows what depends on the resource.
+#[derive(Debug, clap::Args)]
+pub struct RemoveArgs {
+    /// Name of the resource to remove
+    name: String,
+    #[command(flatten)]
+    flags: ChangeArgs,
+}
+
 /// Kind of resource that is changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -40,87 +60,107 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The singular and plural names that API paths use.
-    fn nouns(self) -> (&'static str, &'static str) {
+    /// The name of the kind in sentences.
+    fn noun(self) -> &'static str {
         match self {
-            Kind::Environment => ("environment", "environments"),
-            Kind::Pipeline => ("pipeline", "pipelines"),
-            Kind::Repository => ("repository", "repositories"),
-            Kind::Target => ("target", "targets"),
+            Kind::Environment => "environment",
+            Kind::Pipeline => "pipeline",
+            Kind::Repository => "repository",
+            Kind::Target => "target",
         }
     }
+
+    /// The kind under which the API reports leftovers. An environment has none.
+    fn leftovers(self) -> Option<LeftoverKind> {
+        match self {
+            Kind::Environment => None,
+            Kind::Pipeline => Some(LeftoverKind::Pipeline),
+            Kind::Repository => Some(LeftoverKind::Repository),
+            Kind::Target => Some(LeftoverKind::Target),
+        }
+    }
+}
+
+/// Runs the `rename` subcommand for a resource of this kind.
+pub async fn rename(context: &Context, kind: Kind, args: RenameArgs) -> Result<Exit> {
+    let RenameArgs { name, new_name: to, flags } = args;
+    let body = Rename { to: to.clone() };
+    let request = match kind {
+        Kind::Environment => api::rename_environment(&name, &body),
+        Kind::Pipeline => api::rename_pipeline(&name, &body),
+        Kind::Repository => api::rename_repository(&name, &body),
+        Kind::Target => api::rename_target(&name, &body),
+    };
+    let next = match kind {
+        Kind::Environment => {
+            format!(
+                "write {to} in pipeline files, and in the settings and tokens of gateways; rename its data directories on the targets"
+            )
+        }
+        Kind::Pipeline => format!(
+            "deploy it with `swell deploy {to}`; the host names of its services have the new name"
+        ),
+        Kind::Repository => {
+            format!("give clones the address that `swell repo show {to}` prints")
+        }
+        Kind::Target => format!("start its agent with --name {to} and a token of that name"),
+    };
+
+    let mut change = Change::new("rename", kind, &name, request);
+    change.object += &format!(" to {to}");
+    change.next = Some(next);
+    change.run(context, flags).await
+}
+
+/// Runs the `rm` subcommand for a resource of this kind.
+pub async fn remove(context: &Context, kind: Kind, args: RemoveArgs) -> Result<Exit> {
+    let request = match kind {
+        Kind::Environment => api::remove_environment(&args.name),
+        Kind::Pipeline => api::remove_pipeline(&args.name),
+        Kind::Repository => api::remove_repository(&args.name),
+        Kind::Target => api::remove_target(&args.name),
+    };
+    Change::new("remove", kind, &args.name, request).run(context, args.flags).await
 }
 
 /// One change of one resource.
 pub struct Change<'a> {
     kind: Kind,
     name: &'a str,
-    /// The verb in the imperative, such as `rename`. It is also the action's name in the API.
+    /// The verb in the imperative, such as `rename`.
     verb: &'static str,
     /// The words that follow the verb in sentences.
     object: String,
-    /// The request body. `None` for a removal.
-    body: Option<Value>,
+    request: Request<ImpactView>,
     /// The resource whose remaining instances and records the command waits for.
-    awaited: Option<(Kind, &'a str)>,
+    awaited: Option<(LeftoverKind, &'a str)>,
     /// The step that the user has to take afterwards.
     next: Option<String>,
 }
 
 impl<'a> Change<'a> {
-    fn new(verb: &'static str, kind: Kind, name: &'a str, body: Option<Value>) -> Self {
-        let awaited = (kind != Kind::Environment).then_some((kind, name));
+    /// A change after which the command waits until the resource has no leftovers.
+    pub fn new(
+        verb: &'static str,
+        kind: Kind,
+        name: &'a str,
+        request: Request<ImpactView>,
+    ) -> Self {
+        let awaited = kind.leftovers().map(|kind| (kind, name));
         Self {
             kind,
             name,
             verb,
-            object: format!("{} {name}", kind.nouns().0),
-            body,
+            object: format!("{} {name}", kind.noun()),
+            request,
             awaited,
             next: None,
         }
     }
 
-    /// Changes the settings that `settings` contains.
-    pub fn edit(kind: Kind, name: &'a str, settings: Value) -> Self {
-        Self { awaited: None, ..Self::new("edit", kind, name, Some(settings)) }
-    }
-
-    /// Gives a resource the name `to`.
-    pub fn rename(kind: Kind, name: &'a str, to: &str) -> Self {
-        let next = match kind {
-            Kind::Environment => {
-                format!(
-                    "write {to} in pipeline files, and in the settings and tokens of gateways; rename its data directories on the targets"
-                )
-            }
-            Kind::Pipeline => format!(
-                "deploy it with `swell deploy {to}`; the host names of its services have the new name"
-            ),
-            Kind::Repository => {
-                format!("give clones the address that `swell repo show {to}` prints")
-            }
-            Kind::Target => format!("start its agent with --name {to} and a token of that name"),
-        };
-        let change = Self::new("rename", kind, name, Some(json!({ "to": to })));
-        Self { object: format!("{} to {to}", change.object), next: Some(next), ..change }
-    }
-
-    /// Removes a resource permanently.
-    pub fn remove(kind: Kind, name: &'a str) -> Self {
-        Self::new("remove", kind, name, None)
-    }
-
-    /// Stops everything on a target.
-    pub fn drain(target: &'a str, why: Option<String>, allow_outage: bool) -> Self {
-        let request =
-            body([("why", why.map(Into::into)), ("allow_outage", Some(allow_outage.into()))]);
-        Self::new("drain", Kind::Target, target, Some(request))
-    }
-
-    /// Changes the labels of a target.
-    pub fn relabel(target: &'a str, request: Value) -> Self {
-        Self::new("relabel", Kind::Target, target, Some(request))
+    /// Changes the settings of a resource.
+    pub fn edit(kind: Kind, name: &'a str, request: Request<ImpactView>) -> Self {
+        Self { awaited: None, ..Self::new("edit", kind, name, request) }
     }
 
     /// Changes the instances that `object` names in an environment.
@@ -128,32 +168,30 @@ impl<'a> Change<'a> {
         verb: &'static str,
         object: String,
         environment: &'a str,
-        request: Value,
+        request: Request<ImpactView>,
     ) -> Self {
-        Self { object, ..Self::new(verb, Kind::Environment, environment, Some(request)) }
+        Self { object, ..Self::new(verb, Kind::Environment, environment, request) }
     }
 
     /// Stops a pipeline in an environment.
-    pub fn undeploy(pipeline: &'a str, environment: &'a str, why: Option<String>) -> Self {
-        let request = body([("pipeline", Some(pipeline.into())), ("why", why.map(Into::into))]);
+    pub fn undeploy(pipeline: &'a str, environment: &'a str, request: Request<ImpactView>) -> Self {
         let object = format!("{pipeline} from {environment}");
-        let awaited = Some((Kind::Pipeline, pipeline));
-        Self {
-            object,
-            awaited,
-            ..Self::new("undeploy", Kind::Environment, environment, Some(request))
-        }
+        let awaited = Some((LeftoverKind::Pipeline, pipeline));
+        Self { object, awaited, ..Self::new("undeploy", Kind::Environment, environment, request) }
     }
 
     /// Runs all steps: dry run, confirmation, the change itself, and the wait for cleanup.
     pub async fn run(self, context: &Context, flags: ChangeArgs) -> Result<Exit> {
         let client = context.client()?;
         let Self { verb, object, .. } = &self;
-        let tried = self.send(&client, true).await.map_err(|failure| self.explained(failure))?;
-        let impact: ImpactView = views::read(&tried)?;
+        let tried = client.send(self.request.clone().dry_run(true)).await;
+        let Answer { view: impact, value: tried } =
+            tried.map_err(|error| self.explained(error.into()))?;
         let mut lines: Vec<String> =
             impact.consequences.iter().map(|it| format!("\n  - {}", it.detail)).collect();
-        lines.extend((impact.more > 0).then(|| format!("\n  - and {} more", impact.more)));
+        if impact.more > 0 {
+            lines.push(format!("\n  - and {} more", impact.more));
+        }
         if flags.dry_run {
             context
                 .output
@@ -171,7 +209,7 @@ impl<'a> Change<'a> {
         }
 
         choose::confirm(&format!("{verb} {object}"), !asks)?;
-        let mut made = self.send(&client, false).await?;
+        let mut made = client.send(self.request.clone().dry_run(false)).await?.value;
         let mut said = format!("{}ed {object}", verb.trim_end_matches('e'));
         if let Some((kind, name)) = self.awaited {
             let waited = tokio::time::timeout(
@@ -184,7 +222,8 @@ impl<'a> Change<'a> {
                 Failure::new(Exit::TimedOut, "timed_out", detail)
                     .hint("the work continues; `swell status` shows replacements that do not start")
             })?;
-            let (left, value) = ended.map_err(|failure| failure.after_change(&said))?;
+            let Answer { view: left, value } =
+                ended.map_err(|failure| failure.after_change(&said))?;
             if left.unreachable.count > 0 {
                 let count = human::count(left.unreachable.count, "unreachable target");
                 let names = left.unreachable.names.join(", ");
@@ -196,14 +235,10 @@ impl<'a> Change<'a> {
         }
 
         context.output.result(&made, || said + "\n")?;
-        self.next.iter().for_each(|next| context.output.progress(next));
+        if let Some(next) = &self.next {
+            context.output.progress(next);
+        }
         Ok(Exit::Done)
-    }
-
-    async fn send(&self, client: &Client, is_dry_run: bool) -> Result<Value> {
-        let mut path = vec!["v1", self.kind.nouns().1, self.name];
-        path.extend(self.body.is_some().then_some(self.verb));
-        client.change(&path, &[("dry_run", is_dry_run.to_string())], self.body.as_ref()).await
     }
 
     /// If a rename was refused because the resource is in use, adds a hint on how to rename without
@@ -213,7 +248,7 @@ impl<'a> Change<'a> {
             return failure;
         }
         let hint = failure.hint_text().unwrap_or_default().to_owned();
-        let noun = self.kind.nouns().0;
+        let noun = self.kind.noun();
         failure.hint(format!(
             "{hint}; the name is part of host names, so to keep serving: create the new {noun}, deploy, move the clients, remove the old one"
         ))
@@ -225,16 +260,16 @@ impl<'a> Change<'a> {
 async fn await_leftovers(
     context: &Context,
     client: &Client,
-    kind: Kind,
+    kind: LeftoverKind,
     name: &str,
-) -> Result<(LeftoversView, Value)> {
-    let path = ["v1", "leftovers", kind.nouns().0, name];
+) -> Result<Answer<LeftoversView>> {
+    let request = api::get_leftovers(kind, name);
     let mut stopping = 0;
     loop {
-        let value = poll::answer(context, || client.get(&path, &[])).await?;
-        let left: LeftoversView = views::read(&value)?;
+        let answer = poll::answer(context, || client.send(request.clone())).await?;
+        let left = &answer.view;
         if left.stopping.count == 0 && !left.cleaning_up {
-            return Ok((left, value));
+            return Ok(answer);
         }
         if std::mem::replace(&mut stopping, left.stopping.count) != stopping {
             context.output.progress(format!(

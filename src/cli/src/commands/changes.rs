@@ -4,15 +4,15 @@
 use serde_json::json;
 
 use crate::{
-    client::PAGE_ITEMS,
     context::Context,
     failure::{Exit, Failure, Result},
     human,
+    input::parse_optional,
     output::table,
     past_time::PastTime,
-    views,
 };
-use swell_api::event::EventView;
+use swell_api::event::{EventQuery, EventView, Only, Order};
+use swell_client::{Answer, PAGE_ITEMS, api};
 
 /// Maximum number of pages to read per page of requested changes. The server's pages may be short
 /// or empty.
@@ -55,23 +55,24 @@ pub async fn run(context: &Context, args: ChangesArgs) -> Result<Exit> {
         ));
         return Err(failure.hint("swap them, or add the day to each, as in '2027-01-01 02:14'"));
     }
-    let mut query = vec![
-        ("order", "newest".to_owned()),
-        ("only", "changes".to_owned()),
-        ("since", since.to_string()),
-    ];
-    query.extend(until.map(|until| ("until", until.to_string())));
-    query.extend(args.by.map(|name| ("by", name)));
-    query.extend(args.pipeline.map(|name| ("pipeline", name)));
+    let query = EventQuery {
+        order: Some(Order::Newest),
+        only: Some(Only::Changes),
+        since: Some(since),
+        until,
+        by: args.by,
+        pipeline: parse_optional(args.pipeline)?,
+        ..Default::default()
+    };
 
     let pages = SEARCH_PAGES_MAX.saturating_mul(args.limit.div_ceil(PAGE_ITEMS).max(1));
     let (mut items, unsearched) = context
         .client()?
-        .search(&["v1", "events"], &query, args.limit.saturating_add(1), pages)
+        .search(api::list_events(&query), args.limit.saturating_add(1), pages)
         .await?;
     let has_more = items.len() > args.limit;
     items.truncate(args.limit);
-    let events: Vec<EventView> = views::read_all(&items)?;
+    let (events, items) = Answer::unzip(items);
     let nothing = match unsearched {
         Some(_) => "no changes among the events that were searched".to_owned(),
         None => format!(

@@ -3,15 +3,16 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
-use serde_json::Value;
-
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
-    views,
+    input::{parse, parse_optional},
 };
-use swell_api::fleet::{DeploymentView, EnvironmentView};
+use swell_api::{
+    fleet::DeploymentView, fleet_requests::DeploymentFilter, plan::PlanView,
+    rollout_requests::CreatePlan,
+};
+use swell_client::{Answer, Client, api};
 use swell_model::ids::ReleaseId;
 
 /// The environment that the user specified: with `--env`, or otherwise in the client's settings.
@@ -29,9 +30,8 @@ pub async fn environment(
     if let Some(name) = named_environment(context, given) {
         return Ok(name);
     }
-    let all: Vec<EnvironmentView> =
-        views::read_all(&client.list_all(&["v1", "environments"], &[]).await?)?;
-    let names: Vec<String> = all.into_iter().map(|environment| environment.name).collect();
+    let all = client.list_all(api::list_environments()).await?;
+    let names: Vec<String> = all.into_iter().map(|environment| environment.view.name).collect();
     match names.as_slice() {
         [only] => Ok(only.clone()),
         [] => Err(Failure::usage("there is no environment")
@@ -52,11 +52,11 @@ pub async fn environment(
 }
 
 /// Requests a plan. If the environment is omitted and ambiguous, the user chooses.
-pub async fn plan(client: &Client, mut wanted: Value) -> Result<Value> {
-    match client.post(&["v1", "plans"], &wanted).await {
+pub async fn plan(client: &Client, mut wanted: CreatePlan) -> Result<Answer<PlanView>> {
+    match client.send(api::create_plan(&wanted)).await.map_err(Failure::from) {
         Err(failure) if failure.code() == "ambiguous" => {
-            wanted["environment"] = pick(&failure.choices(), failure)?.into();
-            client.post(&["v1", "plans"], &wanted).await
+            wanted.environment = Some(parse(&pick(&failure.choices(), failure)?)?);
+            Ok(client.send(api::create_plan(&wanted)).await?)
         }
         answer => answer,
     }
@@ -116,9 +116,7 @@ pub fn release(pipeline: &str, text: &str) -> Result<String> {
 pub async fn deployments(
     client: &Client,
     pipeline: Option<&str>,
-) -> Result<Vec<(DeploymentView, Value)>> {
-    let wanted: Vec<(&str, String)> =
-        pipeline.map(|pipeline| ("pipeline", pipeline.to_owned())).into_iter().collect();
-    let values = client.list_all(&["v1", "deployments"], &wanted).await?;
-    values.into_iter().map(|value| Ok((views::read::<DeploymentView>(&value)?, value))).collect()
+) -> Result<Vec<Answer<DeploymentView>>> {
+    let filter = DeploymentFilter { pipeline: parse_optional(pipeline)?, ..Default::default() };
+    Ok(client.list_all(api::list_deployments(&filter)).await?)
 }

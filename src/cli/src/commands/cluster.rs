@@ -1,6 +1,6 @@
 //! `swell cluster`: the servers of the cluster.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{
     backup,
@@ -14,12 +14,9 @@ use crate::{
     human,
     output::info,
     roles::MemberArgs,
-    views,
 };
-use swell_api::{
-    cluster::{ClusterView, ReadyView},
-    members::MembersView,
-};
+use swell_api::cluster::ReadyQuery;
+use swell_client::{Answer, api};
 use swell_model::ids::ServerName;
 
 /// Subcommands of `swell cluster`
@@ -87,11 +84,12 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<Exit> {
 /// Shows the cluster's status. Exits with code 9 if there is no leader or no healthy majority.
 async fn status(context: &Context) -> Result<Exit> {
     let client = context.client()?;
-    let mut value = client.get(&["v1", "cluster"], &[]).await?;
-    let cluster: ClusterView = views::read(&value)?;
-    let surveyed = client.get(&["v1", "cluster", "servers"], &[]).await?;
-    let members: MembersView = views::read(&surveyed)?;
-    if let (Value::Object(fields), Value::Object(surveyed)) = (&mut value, surveyed) {
+    let Answer { view: cluster, mut value } = client.send(api::get_cluster()).await?;
+    let Answer { view: members, value: surveyed } =
+        client.send(api::list_cluster_servers()).await?;
+    if let Value::Object(fields) = &mut value
+        && let Value::Object(surveyed) = surveyed
+    {
         fields.extend(surveyed);
     }
 
@@ -104,16 +102,11 @@ async fn status(context: &Context) -> Result<Exit> {
 
     // A server that is not ready answers with an error; the leader, read above, decides the exit
     // code.
-    let ready = client.get_once(&["readyz"]).await.ok();
-    if let (Value::Object(fields), Some(ready)) = (&mut value, &ready) {
-        fields.insert("ready".to_owned(), ready.get("ready").cloned().unwrap_or(json!(false)));
+    let ready = client.send_once(api::get_readiness(&ReadyQuery::default())).await.ok();
+    if let Some(ready) = &ready {
+        value["ready"] = ready.view.ready.into();
     }
-
-    let is_ready = ready
-        .as_ref()
-        .map(views::read::<ReadyView>)
-        .transpose()?
-        .is_some_and(|answer| answer.ready);
+    let is_ready = ready.is_some_and(|answer| answer.view.ready);
     context.output.result(&value, || {
         info([
             (

@@ -3,17 +3,20 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use serde_json::json;
-
 use crate::{
     context::Context,
     failure::{Exit, Result},
     flag_values::key_value,
     human,
+    input::parse,
     output::info,
-    views,
 };
-use swell_api::{cluster::AuthorityView, token::TokenView};
+use swell_api::{
+    cluster::AuthorityView,
+    request::Why,
+    token::{NewJoinToken, TokenView},
+};
+use swell_client::{Answer, api};
 use swell_model::{fleet::CACHE_LABEL, principal::Role, units::Millis};
 
 /// Options of `swell cluster token`
@@ -77,20 +80,28 @@ pub enum AuthorityCommand {
 /// Runs `swell cluster token`.
 pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
     let mut labels: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let cache_label = args.cache.then(|| (CACHE_LABEL.to_owned(), true.to_string()));
-    args.labels
-        .into_iter()
-        .chain(cache_label)
-        .for_each(|(name, value)| labels.entry(name).or_default().push(value));
+    for (name, value) in args.labels {
+        labels.entry(name).or_default().push(value);
+    }
+    if args.cache {
+        labels.entry(CACHE_LABEL.to_owned()).or_default().push(true.to_string());
+    }
 
-    let body = json!({
-        "role": args.role, "uses": args.uses, "lifetime_ms": args.ttl.map(|ttl| ttl.0), "why": args.why,
-        "regions": args.regions, "zones": args.zones, "labels": labels, "addresses": args.addresses,
-        "environments": args.environments, "all_environments": args.all_envs,
-    });
-    let value = context.client()?.post(&["v1", "join-tokens"], &body).await?;
-    let TokenView { id, token, role, expires_at, .. } = views::read(&value)?;
-    let machines = human::count(u64::from(args.uses), role.name());
+    let body = NewJoinToken {
+        role: parse(&args.role)?,
+        uses: Some(args.uses),
+        lifetime_ms: args.ttl.map(|ttl| ttl.0),
+        regions: args.regions,
+        zones: args.zones,
+        labels,
+        addresses: args.addresses.iter().map(IpAddr::to_string).collect(),
+        environments: args.environments,
+        all_environments: args.all_envs,
+        why: args.why,
+    };
+    let Answer { view, value } = context.client()?.send(api::create_join_token(&body)).await?;
+    let TokenView { id, token, role, expires_at, .. } = view;
+    let machines = human::count(u64::from(args.uses), &role.to_string());
     let until = human::date_time(expires_at, &context.zone);
     context
         .output
@@ -102,21 +113,19 @@ pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
 /// Runs `swell cluster ca`.
 pub async fn authority(context: &Context, command: AuthorityCommand) -> Result<Exit> {
     let client = context.client()?;
-    let (value, is_pem) = match command {
-        AuthorityCommand::Show { pem } => (client.get(&["v1", "cluster", "ca"], &[]).await?, pem),
+    let (Answer { view, value }, is_pem) = match command {
+        AuthorityCommand::Show { pem } => (client.send(api::get_authority()).await?, pem),
         AuthorityCommand::Rotate { why } => {
-            let value =
-                client.post(&["v1", "cluster", "ca", "rotate"], &json!({ "why": why })).await?;
+            let rotated = client.send(api::rotate_authority(&Why { why })).await?;
             context.output.progress(
                 "Machines stop trusting the former CA within a day. Replace your join tokens: those from before are refused.\n\
                  Take a backup now, since earlier ones have only that CA.",
             );
-            (value, false)
+            (rotated, false)
         }
     };
 
-    let AuthorityView { number, hash, certificate, created_at, unconfirmed_servers } =
-        views::read(&value)?;
+    let AuthorityView { number, hash, certificate, created_at, unconfirmed_servers } = view;
     for (id, name) in unconfirmed_servers.into_iter().flatten() {
         context.output.error_line(format!(
             "server {id} ({name}) may still trust the former CA; if that was stolen, run `swell cluster remove {id}` before it returns"

@@ -3,8 +3,9 @@
 
 use serde_json::{Value, json};
 
-use crate::{client::Client, failure::Result, human, output::table, views};
-use swell_api::release::{CommitView, CommitsView, ReleaseView};
+use crate::{failure::Result, human, input::parse, output::table};
+use swell_api::release::{CommitQuery, CommitView, CommitsView, ReleaseView};
+use swell_client::{Client, api};
 
 /// The commits that are added and dropped by going from one release to another.
 pub enum CommitRange {
@@ -69,8 +70,9 @@ async fn only_in(
     if release.commit == other.commit {
         return Ok(CommitsView { commits: Vec::new(), more: false, unavailable: None });
     }
-    let query = [("from", other.id.clone()), ("to", release.id.clone())];
-    views::read(&client.get(&["v1", "pipelines", &release.pipeline, "commits"], &query).await?)
+    let query =
+        CommitQuery { ids: None, from: Some(parse(&other.id)?), to: Some(parse(&release.id)?) };
+    Ok(client.send(api::list_commits(&release.pipeline, &query)).await?.view)
 }
 
 fn paragraph(release: &str, verb: &str, CommitsView { commits, more, .. }: &CommitsView) -> String {

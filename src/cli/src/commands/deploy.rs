@@ -2,14 +2,15 @@
 
 use std::io::{self, IsTerminal as _};
 
-use serde_json::json;
-
-use super::{body, choose, finish, hold};
+use super::{choose, finish, hold};
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    follow::{FollowArgs, ResourceKind},
+    follow::FollowArgs,
+    input::{parse, parse_optional},
 };
+use swell_api::rollout_requests::CreateRollout;
+use swell_client::api;
 
 /// `swell deploy PIPELINE`
 #[derive(Debug, clap::Args)]
@@ -58,25 +59,25 @@ pub async fn run(context: &Context, args: DeployArgs) -> Result<Exit> {
     let client = context.client()?;
     let environment = choose::environment(context, &client, args.env).await?;
     let release = args.release.map(|text| choose::release(&args.pipeline, &text)).transpose()?;
-    let request = body([
-        ("pipeline", Some(json!(args.pipeline))),
-        ("environment", Some(json!(environment))),
-        ("release", release.map(Into::into)),
-        ("from", args.from.map(Into::into)),
-        ("force", args.force.then(|| true.into())),
-        ("if_plan", args.if_plan.map(Into::into)),
-        ("queue", args.queue.then(|| true.into())),
-        ("now", args.now.then(|| true.into())),
-        ("lift_hold", is_typed_by_person(context).then(|| true.into())),
-        ("migration", args.migration.map(Into::into)),
-        ("allow_empty_data", args.allow_empty_data.then(|| true.into())),
-        ("allow_older", args.allow_older.then(|| true.into())),
-        ("why", args.why.map(Into::into)),
-    ]);
+    let request = CreateRollout {
+        pipeline: parse(&args.pipeline)?,
+        environment: parse(&environment)?,
+        release: parse_optional(release)?,
+        from: parse_optional(args.from)?,
+        force: args.force,
+        if_plan: parse_optional(args.if_plan)?,
+        queue: args.queue,
+        now: args.now,
+        lift_hold: is_typed_by_person(context),
+        migration: parse_optional(args.migration)?,
+        allow_empty_data: args.allow_empty_data,
+        allow_older: args.allow_older,
+        why: args.why,
+    };
 
-    let rollout = client.post(&["v1", "rollouts"], &request).await?;
-    hold::mention(context, &rollout)?;
-    finish::started(context, &client, ResourceKind::Rollout, rollout, &args.follow).await
+    let rollout = client.send(api::create_rollout(&request)).await?;
+    hold::mention(context, &rollout.view);
+    finish::started(context, &client, rollout.convert(), &args.follow).await
 }
 
 /// Whether a person runs this command, and not a script. Some CI systems give jobs a terminal.

@@ -10,9 +10,8 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     output::Tone,
-    views,
 };
-use swell_api::release::ReleaseView;
+use swell_client::{Answer, api};
 
 /// `swell diff A B`
 #[derive(Debug, clap::Args)]
@@ -39,10 +38,9 @@ pub async fn run(context: &Context, args: DiffArgs) -> Result<Exit> {
     })?;
     let b = choose::release(pipeline, &args.b)?;
     let client = context.client()?;
-    let older = client.get(&["v1", "releases", &args.a], &[]).await?;
-    let newer = client.get(&["v1", "releases", &b], &[]).await?;
-    let from: ReleaseView = views::read(&older)?;
-    let to: ReleaseView = views::read(&newer)?;
+    let Answer { view: from, value: older } = client.send(api::get_release(&args.a)).await?;
+    let Answer { view: to, value: newer } = client.send(api::get_release(&b)).await?;
+
     let changes = changes(&older, &newer);
     let commits = CommitRange::read(&client, &from, &to).await?;
     let value = json!({

@@ -2,14 +2,15 @@
 
 use serde_json::Value;
 
-use crate::{check::Check, client::Client, human, views};
+use crate::{check::Check, human};
 use swell_api::distribution::{PeerPortsView, SpreadView};
+use swell_client::{Answer, Client, api};
 
 /// How far a rollout's artifact has been distributed, as JSON and as text. Returns `None` if the
 /// request fails, because the rest of the status is still useful.
 pub async fn spread(client: &Client, rollout: &str) -> Option<(Value, String)> {
-    let value = client.get_once(&["v1", "rollouts", rollout, "spread"]).await.ok()?;
-    let SpreadView { summary, ports, .. } = views::read(&value).ok()?;
+    let Answer { view, value } = client.send_once(api::get_rollout_spread(rollout)).await.ok()?;
+    let SpreadView { summary, ports, .. } = view;
     let mut text = summary.map(|summary| format!("artifact: {summary}\n")).unwrap_or_default();
     text.extend(
         ports
@@ -24,12 +25,8 @@ pub async fn spread(client: &Client, rollout: &str) -> Option<(Value, String)> {
 /// none.
 pub async fn checks(client: &Client) -> Vec<Check> {
     const NAME: &str = "peer ports";
-    match client
-        .get_once(&["v1", "peer-ports"])
-        .await
-        .and_then(|value| views::read::<PeerPortsView>(&value))
-    {
-        Err(failure) => vec![Check::from_failure(NAME, &failure)],
+    match client.send_once(api::get_peer_ports()).await.map(|answer| answer.view) {
+        Err(failure) => vec![Check::from_failure(NAME, &failure.into())],
         Ok(PeerPortsView { warnings, .. }) if !warnings.is_empty() => warnings
             .into_iter()
             .map(|warning| Check::warned(NAME, warning.text, warning.hint))

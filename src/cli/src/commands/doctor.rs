@@ -1,22 +1,20 @@
 //! `swell doctor`: checks this machine and the server for common problems.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{backup, distribution, members, whoami};
 use crate::{
     check::Check,
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
     human,
     output::Tone,
-    views,
 };
 use swell_api::{
-    cluster::{CheckView, ClusterView, ReadyView},
-    condition::{ConditionView, ConditionsView},
-    token::WhoamiView,
+    cluster::{CheckView, ReadyQuery, ReadyView},
+    condition::ConditionView,
 };
+use swell_client::{Answer, Client, api};
 
 /// Runs `swell doctor`, which exits with code 1 if a check failed. The machine's requirements for
 /// builds and services count only when root runs the command, because no other user can run builds
@@ -70,9 +68,8 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     let began = std::time::Instant::now();
 
     // A server that is not ready answers 503. The first check only requires that it answers at all.
-    let ready = client
-        .stream(&["readyz"], &[("verbose", "1".to_owned())], reqwest::header::HeaderMap::new())
-        .await;
+    let query = ReadyQuery { verbose: Some("1".to_owned()) };
+    let ready = client.send_once(api::get_readiness(&query)).await.map_err(Failure::from);
     match &ready {
         Err(failure) if failure.code() == "unreachable" => {
             checks.push(Check::from_failure("server", failure));
@@ -88,11 +85,9 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         }
     }
 
-    checks.extend(readiness(ready).await);
+    checks.extend(readiness(ready));
     checks.push(token(context, client).await);
-    if let Ok(value) = client.get_once(&["v1", "cluster"]).await
-        && let Ok(cluster) = views::read::<ClusterView>(&value)
-    {
+    if let Ok(Answer { view: cluster, .. }) = client.send_once(api::get_cluster()).await {
         checks.push(version(&cluster.version));
         checks.extend(members::checks(client).await);
         checks.extend(conditions(client).await);
@@ -114,10 +109,10 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
 
 /// One failed check for each condition that is a failure, or one passed check if there is none.
 async fn conditions(client: &Client) -> Vec<Check> {
-    let answer = client.get_once(&["v1", "conditions"]).await;
-    let mut conditions = match answer.and_then(|value| views::read::<ConditionsView>(&value)) {
-        Ok(conditions) => conditions.items,
-        Err(failure) => return vec![Check::from_failure("conditions", &failure)],
+    let answer = client.send_once(api::get_conditions()).await;
+    let mut conditions = match answer {
+        Ok(conditions) => conditions.view.items,
+        Err(failure) => return vec![Check::from_failure("conditions", &failure.into())],
     };
 
     conditions.retain(|condition| condition.failure);
@@ -126,7 +121,8 @@ async fn conditions(client: &Client) -> Vec<Check> {
     }
 
     // The servers were just asked directly, which works without a leader too.
-    conditions.retain(|condition| !condition.kind.is_part_of_survey());
+    conditions
+        .retain(|condition| !condition.kind.known().is_some_and(|kind| kind.is_part_of_survey()));
     conditions.iter().map(failed_check).collect()
 }
 
@@ -136,29 +132,24 @@ fn failed_check(condition: &ConditionView) -> Check {
         None => condition.summary.clone(),
     };
     Check::failed(
-        condition.kind.name(),
+        &condition.kind.to_string(),
         human::one_line(&text, 400),
         human::printable(&condition.remedy),
     )
 }
 
-async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {
-    let response = match answer {
-        Ok(response) => response,
+fn readiness(answer: Result<Answer<ReadyView>>) -> Vec<Check> {
+    let ready = match answer {
+        Ok(answer) => answer.view,
+        Err(failure) if failure.code() == "not_understood" => {
+            return vec![Check::from_failure("ready", &failure)];
+        }
         Err(failure) => {
-            return vec![Check::failed(
-                "ready",
-                failure.to_json()["error"]["detail"].as_str().unwrap_or_default(),
-                "see `swell cluster status` and the server's log",
-            )];
+            let hint = "see `swell cluster status` and the server's log";
+            return vec![Check::failed("ready", failure.detail(), hint)];
         }
     };
 
-    let value: Value = response.json().await.unwrap_or_default();
-    let ready: ReadyView = match views::read(&value) {
-        Ok(ready) => ready,
-        Err(failure) => return vec![Check::from_failure("ready", &failure)],
-    };
     let check = |check: CheckView| Check {
         name: format!("server: {}", check.name),
         ok: check.ok,
@@ -169,12 +160,8 @@ async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {
 }
 
 async fn token(context: &Context, client: &Client) -> Check {
-    match client
-        .get_once(&["v1", "whoami"])
-        .await
-        .and_then(|value| views::read::<WhoamiView>(&value))
-    {
-        Ok(who) => Check::passed(
+    match client.send_once(api::get_identity()).await.map_err(Failure::from) {
+        Ok(Answer { view: who, .. }) => Check::passed(
             "token",
             format!("you are {}:{} ({})", who.role, who.name, whoami::token(context, &who)),
         ),

@@ -5,20 +5,23 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{
-    body,
-    change::{Change, ChangeArgs, Kind},
+    change::{self, Change, ChangeArgs, Kind},
     health, labels, or_dash, protect,
 };
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
     flag_values::key_value,
     human,
+    input::parse,
     output::{info, table},
-    views,
 };
-use swell_api::fleet::{DeploymentView, EnvironmentView};
+use swell_api::{
+    fleet::{DeploymentView, EnvironmentView},
+    fleet_requests::{CreateEnvironment, EditEnvironment, FreezeEnvironment},
+    protection::ProtectionView,
+};
+use swell_client::{Answer, Client, api};
 use swell_model::units::{Amount, Millis};
 
 /// How many targets are listed by name.
@@ -50,21 +53,9 @@ pub enum EnvCommand {
     #[command(subcommand)]
     Window(protect::WindowCommand),
     /// Renames an environment that runs nothing
-    Rename {
-        /// Name of the environment
-        name: String,
-        /// New name of the environment
-        new_name: String,
-        #[command(flatten)]
-        flags: ChangeArgs,
-    },
+    Rename(change::RenameArgs),
     /// Removes an environment that runs nothing
-    Rm {
-        /// Name of the environment
-        name: String,
-        #[command(flatten)]
-        flags: ChangeArgs,
-    },
+    Rm(change::RemoveArgs),
     /// Forbids deploys to an environment; rollbacks stay possible
     Freeze {
         /// Name of the environment
@@ -148,81 +139,56 @@ pub struct EditArgs {
 /// Runs `swell env`.
 pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
     let client = context.client()?;
-    match command {
-        EnvCommand::Ls => list(context, &client).await,
-        EnvCommand::Show { name } => show(context, &client, &name).await,
-        EnvCommand::Create(args) => {
-            let selector: BTreeMap<String, String> = args.select.into_iter().collect();
-            let request = body([
-                ("name", Some(json!(args.name))),
-                ("selector", Some(json!(selector))),
-                ("min_bake", args.min_bake.map(|bake| json!(bake))),
-                ("max_first_wave", args.max_first_wave.map(|most| json!(most))),
-                (
-                    "pause_inconclusive",
-                    args.inconclusive.map(|action| json!(action == Inconclusive::Pause)),
-                ),
-            ]);
-            done(context, client.post(&["v1", "environments"], &request).await?)
-        }
-        EnvCommand::Edit(args) => {
-            let selector: BTreeMap<String, String> = args.select.into_iter().collect();
-            let request = body([
-                ("allow_outage", args.allow_outage.then_some(json!(true))),
-                ("selector", (args.select_all || !selector.is_empty()).then(|| json!(selector))),
-                ("min_bake", args.min_bake.map(|bake| json!(bake))),
-                ("max_first_wave", args.max_first_wave.map(|most| json!(most))),
-                (
-                    "pause_inconclusive",
-                    args.inconclusive.map(|action| json!(action == Inconclusive::Pause)),
-                ),
-            ]);
-            Change::edit(Kind::Environment, &args.name, request).run(context, args.flags).await
-        }
-        EnvCommand::Rename { name, new_name, flags } => {
-            Change::rename(Kind::Environment, &name, &new_name).run(context, flags).await
-        }
-        EnvCommand::Rm { name, flags } => {
-            Change::remove(Kind::Environment, &name).run(context, flags).await
-        }
+    let request = match command {
+        EnvCommand::Ls => return list(context, &client).await,
+        EnvCommand::Show { name } => return show(context, &client, &name).await,
+        EnvCommand::Edit(args) => return edit(context, args).await,
+        EnvCommand::Rename(args) => return change::rename(context, Kind::Environment, args).await,
+        EnvCommand::Rm(args) => return change::remove(context, Kind::Environment, args).await,
+        EnvCommand::Create(args) => api::create_environment(&CreateEnvironment {
+            name: parse(&args.name)?,
+            selector: args.select.into_iter().collect(),
+            min_bake: args.min_bake,
+            max_first_wave: args.max_first_wave,
+            pause_inconclusive: args.inconclusive == Some(Inconclusive::Pause),
+        }),
         EnvCommand::Freeze { name, why } => {
             if why.trim().is_empty() {
                 let failure =
                     Failure::usage("--why is required: everyone who cannot deploy sees it");
                 return Err(failure.hint(format!("run `swell env freeze {name} --why TEXT`")));
             }
-            done(
-                context,
-                client
-                    .post(&["v1", "environments", &name, "freeze"], &json!({ "why": why }))
-                    .await?,
-            )
+            api::freeze_environment(&name, &FreezeEnvironment { why })
         }
-        EnvCommand::Protect(args) => done(
-            context,
-            client.post(&["v1", "environments", &args.name, "protection"], &args.request()).await?,
-        ),
-        EnvCommand::Unprotect { name } => done(
-            context,
-            client.post(&["v1", "environments", &name, "protection"], &json!({})).await?,
-        ),
-        EnvCommand::Window(command) => {
-            done(context, protect::change_window(&client, command).await?)
+        EnvCommand::Unfreeze { name } => api::unfreeze_environment(&name),
+        EnvCommand::Protect(args) => api::protect_environment(&args.name, &args.request()),
+        EnvCommand::Unprotect { name } => {
+            api::protect_environment(&name, &ProtectionView::default())
         }
-        EnvCommand::Unfreeze { name } => done(
-            context,
-            client.post(&["v1", "environments", &name, "unfreeze"], &json!({})).await?,
-        ),
-        EnvCommand::Unquarantine { name, release } => {
-            let path = ["v1", "environments", &name, "quarantine", &release, "clear"];
-            done(context, client.post(&path, &json!({})).await?)
-        }
-    }
+        EnvCommand::Window(command) => protect::window_request(command),
+        EnvCommand::Unquarantine { name, release } => api::clear_quarantine(&name, &release),
+    };
+
+    let environment = client.send(request).await?;
+    context.output.result(&environment.value, || text(context, &environment.view))?;
+    Ok(Exit::Done)
+}
+
+async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
+    let selector = BTreeMap::from_iter(args.select);
+    let settings = EditEnvironment {
+        selector: (args.select_all || !selector.is_empty()).then_some(selector),
+        min_bake: args.min_bake,
+        max_first_wave: args.max_first_wave,
+        pause_inconclusive: args.inconclusive.map(|action| action == Inconclusive::Pause),
+        allow_outage: args.allow_outage,
+    };
+    let request = api::edit_environment(&args.name, &settings);
+    Change::edit(Kind::Environment, &args.name, request).run(context, args.flags).await
 }
 
 async fn list(context: &Context, client: &Client) -> Result<Exit> {
-    let items = client.list_all(&["v1", "environments"], &[]).await?;
-    let environments: Vec<EnvironmentView> = views::read_all(&items)?;
+    let (environments, items) = Answer::unzip(client.list_all(api::list_environments()).await?);
     let row = |environment: EnvironmentView| {
         let frozen = environment
             .frozen
@@ -250,10 +216,9 @@ async fn list(context: &Context, client: &Client) -> Result<Exit> {
 }
 
 async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
-    let mut value = client.get(&["v1", "environments", name], &[]).await?;
-    let environment: EnvironmentView = views::read(&value)?;
-    let items = client.list_all(&["v1", "environments", name, "deployments"], &[]).await?;
-    let deployments: Vec<DeploymentView> = views::read_all(&items)?;
+    let Answer { view: environment, mut value } = client.send(api::get_environment(name)).await?;
+    let (deployments, items) =
+        Answer::unzip(client.list_all(api::list_environment_deployments(name)).await?);
     if let Value::Object(fields) = &mut value {
         fields.insert("deployments".to_owned(), Value::Array(items));
     }
@@ -282,12 +247,6 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
             + &table(header, deployments.into_iter().map(row), "nothing is deployed here")
             + &alerts
     })?;
-    Ok(Exit::Done)
-}
-
-fn done(context: &Context, value: Value) -> Result<Exit> {
-    let environment: EnvironmentView = views::read(&value)?;
-    context.output.result(&value, || text(context, &environment))?;
     Ok(Exit::Done)
 }
 

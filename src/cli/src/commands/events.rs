@@ -3,15 +3,16 @@
 use serde_json::{Value, json};
 
 use crate::{
-    client::{Client, PAGE_ITEMS, PAGES_MAX},
     context::Context,
     failure::{Exit, Result},
     human,
     output::Tone,
-    sse::{Feed, Item},
-    views,
 };
-use swell_api::{cluster::ClusterView, event::EventView};
+use swell_api::event::{EventQuery, EventView};
+use swell_client::{
+    Answer, Client, PAGE_ITEMS, PAGES_MAX, api,
+    sse::{Feed, Item},
+};
 
 /// Maximum number of pages that the search for the newest events reads, per page of requested
 /// events.
@@ -38,17 +39,21 @@ pub struct EventsArgs {
 /// Runs `swell events`.
 pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
     let client = context.client()?;
-    let mut query: Vec<(&str, String)> =
-        args.subject.clone().map(|subject| ("subject", subject)).into_iter().collect();
+    let query = EventQuery {
+        subject: args.subject.clone(),
+        after: args.after.clone(),
+        ..Default::default()
+    };
     // Read before the list, so that no event between the list and the stream is missed.
     let newest = newest_index(&client).await?;
     let (found, is_truncated) = match &args.after {
-        Some(after) => {
-            query.push(("after", after.clone()));
+        Some(_) => {
             let (found, rest) =
-                client.search(&["v1", "events"], &query, args.limit, PAGES_MAX).await?;
+                client.search(api::list_events(&query), args.limit, PAGES_MAX).await?;
             // With `--follow` the stream delivers the remaining events, so no warning is needed.
-            if let Some(rest) = rest.as_ref().filter(|_| !args.follow) {
+            if !args.follow
+                && let Some(rest) = &rest
+            {
                 context
                     .output
                     .warn(format!("later events were not searched; go on with --after {rest}"));
@@ -67,7 +72,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
     };
 
     if !args.follow {
-        let events: Vec<EventView> = views::read_all(&found)?;
+        let (events, found) = Answer::unzip(found);
         let value = json!({ "items": found, "truncated": is_truncated });
         context
             .output
@@ -75,23 +80,27 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     }
 
-    for value in &found {
-        show(context, value)?;
+    let last = found.last().map(|event| event.view.seq.clone());
+    for event in found {
+        show(context, event.value)?;
     }
-    let last = found.last().and_then(|event| event.get("seq")?.as_str()).map(str::to_owned);
+
     let cursor = match (last, &args.after) {
         (Some(last), _) => last,
         (None, Some(after)) => after.clone(),
         (None, None) => format!("{newest}.{}", u32::MAX),
     };
-    let mut feed = Feed::start(client.clone(), args.subject, Some(cursor));
+    follow(context, Feed::start(client, args.subject, Some(cursor))).await
+}
 
+/// Prints new events until the user presses Ctrl-C.
+async fn follow(context: &Context, mut feed: Feed) -> Result<Exit> {
     loop {
         tokio::select! {
             item = feed.next() => match item {
-                Item::Event(event) => show(context, &event)?,
+                Item::Event(event) => show(context, event)?,
                 Item::Begun => {}
-                Item::Lost(failure) => context.output.progress(format!("lost the server ({}), reconnecting", failure.code())),
+                Item::Lost(failure) => context.output.progress(format!("lost the server ({}), reconnecting", failure.code)),
                 Item::Back => context.output.progress("reconnected; no event was missed"),
                 Item::Gap => {
                     context.output.warn("some events were deleted before they could be read; continuing with new ones");
@@ -99,7 +108,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
                         context.output.json_line("gap", json!({}))?;
                     }
                 }
-                Item::End(failure) => return Err(failure),
+                Item::End(failure) => return Err(failure.into()),
             },
             () = context.interrupt.pressed() => break,
         }
@@ -111,16 +120,16 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn show(context: &Context, value: &Value) -> Result<()> {
+fn show(context: &Context, value: Value) -> Result<()> {
     if context.output.json {
-        return context.output.json_line("event", value.clone());
+        return context.output.json_line("event", value);
     }
-    context.output.print(&line(context, &views::read(value)?))
+    context.output.print(&line(context, &Answer::<EventView>::read(value)?.view))
 }
 
 /// The log index of the newest event.
 pub async fn newest_index(client: &Client) -> Result<u64> {
-    let cluster: ClusterView = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
+    let cluster = client.send(api::get_cluster()).await?.view;
     let index = cluster.last_event.split_once('.').and_then(|(index, _)| index.parse().ok());
     Ok(index.unwrap_or_default())
 }
@@ -130,10 +139,10 @@ pub async fn newest_index(client: &Client) -> Result<u64> {
 /// oldest event, it also returns the log index at which the unsearched part ends.
 pub async fn tail(
     client: &Client,
-    query: &[(&str, String)],
+    query: &EventQuery,
     newest: u64,
     limit: usize,
-) -> Result<(Vec<Value>, Option<u64>)> {
+) -> Result<(Vec<Answer<EventView>>, Option<u64>)> {
     let mut pages_left = SEARCH_PAGES_MAX.saturating_mul(limit.div_ceil(PAGE_ITEMS).max(1));
     let mut found = Vec::new();
     let mut searched_from = newest;
@@ -150,7 +159,9 @@ pub async fn tail(
         if read.len() >= limit || from == 0 {
             return Ok((read, None));
         }
-        (found, searched_from, reach) = (read, from, reach.saturating_mul(8));
+        found = read;
+        searched_from = from;
+        reach = reach.saturating_mul(8);
     }
 }
 
@@ -158,13 +169,13 @@ pub async fn tail(
 /// before the newest event.
 async fn last_after(
     client: &Client,
-    query: &[(&str, String)],
+    query: &EventQuery,
     from: u64,
     limit: usize,
     pages_left: &mut usize,
-) -> Result<Option<Vec<Value>>> {
-    let mut pages =
-        client.pages(&["v1", "events"], &[query, &[("after", format!("{from}.0"))]].concat());
+) -> Result<Option<Vec<Answer<EventView>>>> {
+    let query = EventQuery { after: Some(format!("{from}.0")), ..query.clone() };
+    let mut pages = client.pages(api::list_events(&query));
     let mut found = Vec::new();
     while *pages_left > 0
         && let Some(page) = pages.read(PAGE_ITEMS).await?

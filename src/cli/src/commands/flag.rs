@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
-use super::{body, choose, or_dash};
+use super::{choose, or_dash};
 use crate::{
     context::Context,
     failure::{Exit, Result},
     flag_values::key_value,
     human,
+    input::{parse, parse_optional},
     output::table,
-    views,
 };
-use swell_api::protection::{FlagView, FlagsView};
+use swell_api::protection::{ChangeFlag, FlagFilter, FlagOperation, FlagView, FlagsView};
+use swell_client::{Answer, api};
 use swell_model::{
     flag::{OFF, ON},
     units::BasisPoints,
@@ -81,40 +80,32 @@ pub async fn run(context: &Context, command: FlagCommand) -> Result<Exit> {
     let client = context.client()?;
     let (flag, mut request) = match command {
         FlagCommand::Ls { pipeline, env } => {
-            let query = Vec::from_iter(
-                choose::named_environment(context, env).map(|name| ("environment", name)),
-            );
-            return list(
-                context,
-                &client.get(&["v1", "pipelines", &pipeline, "flags"], &query).await?,
-            );
+            let environment = parse_optional(choose::named_environment(context, env))?;
+            let request = api::list_flags(&pipeline, &FlagFilter { environment });
+            return list(context, client.send(request).await?);
         }
-        FlagCommand::Undo(flag) => (flag, json!({ "operation": "undo" })),
-        FlagCommand::Rm(flag) => (flag, json!({ "operation": "remove" })),
-        FlagCommand::Set(SetArgs { flag, on, off, variants, users, unlist }) => {
-            let variants = match on.or(off.then_some(BasisPoints(0))) {
-                Some(on) => {
-                    json!({ ON: on, OFF: BasisPoints(BasisPoints::ALL.0.saturating_sub(on.0)) })
-                }
-                None => json!(BTreeMap::from_iter(variants)),
+        FlagCommand::Undo(flag) => {
+            (flag, ChangeFlag { operation: Some(FlagOperation::Undo), ..Default::default() })
+        }
+        FlagCommand::Rm(flag) => {
+            (flag, ChangeFlag { operation: Some(FlagOperation::Remove), ..Default::default() })
+        }
+        FlagCommand::Set(args) => {
+            let request = ChangeFlag {
+                variants: shares(&args)?,
+                users: args.users.into_iter().collect(),
+                unlist: args.unlist.into_iter().collect(),
+                ..Default::default()
             };
-            (
-                flag,
-                body([
-                    ("variants", Some(variants)),
-                    ("users", Some(json!(BTreeMap::from_iter(users)))),
-                    ("unlist", Some(json!(unlist))),
-                ]),
-            )
+            (args.flag, request)
         }
     };
+    request.environment = parse_optional(choose::named_environment(context, flag.env))?;
+    request.why = flag.why;
 
-    (request["environment"], request["why"]) =
-        (json!(choose::named_environment(context, flag.env)), json!(flag.why));
-    let value =
-        client.post(&["v1", "pipelines", &flag.pipeline, "flags", &flag.name], &request).await?;
-    let changed =
-        views::read::<FlagsView>(&value)?.items.into_iter().find(|listed| listed.name == flag.name);
+    let Answer { view, value } =
+        client.send(api::change_flag(&flag.pipeline, &flag.name, &request)).await?;
+    let changed = view.items.into_iter().find(|listed| listed.name == flag.name);
     context.output.result(&value, || match changed {
         Some(FlagView { name, environment, summary, .. }) => {
             format!("{name} of {} in {environment}: {summary}\n", flag.pipeline)
@@ -124,8 +115,18 @@ pub async fn run(context: &Context, command: FlagCommand) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn list(context: &Context, value: &Value) -> Result<Exit> {
-    let FlagsView { items } = views::read(value)?;
+/// The share of users that gets each variant.
+fn shares(args: &SetArgs) -> Result<BTreeMap<String, BasisPoints>> {
+    let on = if args.off { Some(BasisPoints(0)) } else { args.on };
+    if let Some(on) = on {
+        let off = BasisPoints(BasisPoints::ALL.0.saturating_sub(on.0));
+        return Ok([(ON.to_owned(), on), (OFF.to_owned(), off)].into());
+    }
+    args.variants.iter().map(|(name, share)| Ok((name.clone(), parse(share)?))).collect()
+}
+
+fn list(context: &Context, flags: Answer<FlagsView>) -> Result<Exit> {
+    let items = flags.view.items;
     let row = |flag: FlagView| {
         let users: Vec<String> =
             flag.users.iter().map(|(user, variant)| format!("{user}={variant}")).collect();
@@ -143,7 +144,7 @@ fn list(context: &Context, value: &Value) -> Result<Exit> {
     };
 
     let header = ["FLAG", "ENVIRONMENT", "VALUE", "USERS", "CHANGED"];
-    context.output.result(value, || {
+    context.output.result(&flags.value, || {
         table(header, items.into_iter().map(row), "no flags; create one with `swell flag set`")
     })?;
     Ok(Exit::Done)

@@ -2,24 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     LIST_MAX,
-    change::{Change, ChangeArgs, Kind},
+    change::{self, Change, ChangeArgs, Kind},
     first_items, labels, or_dash,
 };
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Result},
     flag_values::key_value,
     follow::failed_targets,
     human,
+    input::parse_optional,
     output::{info, table},
-    views,
 };
-use swell_api::{failure::FailedTargetView, fleet::TargetView, health::RunningView};
+use swell_api::{
+    failure::FailedTargetView,
+    fleet::TargetView,
+    fleet_requests::{CordonTarget, DrainTarget, RelabelTarget, TargetFilter},
+    health::RunningView,
+};
+use swell_client::{Answer, Client, api};
 use swell_model::health::TargetHealth;
 
 /// Subcommands of `swell fleet`
@@ -75,21 +80,9 @@ pub enum FleetCommand {
         flags: ChangeArgs,
     },
     /// Renames a target while its agent is stopped; its instances keep serving
-    Rename {
-        /// Name of the target
-        name: String,
-        /// New name of the target
-        new_name: String,
-        #[command(flatten)]
-        flags: ChangeArgs,
-    },
+    Rename(change::RenameArgs),
     /// Removes a target that is drained, cordoned or lost, once its agent is stopped
-    Rm {
-        /// Name of the target
-        name: String,
-        #[command(flatten)]
-        flags: ChangeArgs,
-    },
+    Rm(change::RemoveArgs),
 }
 
 /// `swell fleet ls`
@@ -117,43 +110,38 @@ pub async fn run(context: &Context, command: FleetCommand) -> Result<Exit> {
     let client = context.client()?;
     match command {
         FleetCommand::Ls(args) => list(context, &client, args).await,
-        FleetCommand::Show { name } => {
-            print(context, &client.get(&["v1", "targets", &name], &[]).await?)
+        FleetCommand::Show { name } => print(context, &client.send(api::get_target(&name)).await?),
+        FleetCommand::Cordon { name, why } => {
+            print(context, &client.send(api::cordon_target(&name, &CordonTarget { why })).await?)
         }
-        FleetCommand::Cordon { name, why } => print(
-            context,
-            &client.post(&["v1", "targets", &name, "cordon"], &json!({ "why": why })).await?,
-        ),
         FleetCommand::Uncordon { name } => {
-            print(context, &client.post(&["v1", "targets", &name, "uncordon"], &json!({})).await?)
+            print(context, &client.send(api::uncordon_target(&name)).await?)
         }
         FleetCommand::Drain { name, why, allow_outage, flags } => {
-            Change::drain(&name, why, allow_outage).run(context, flags).await
+            let request = api::drain_target(&name, &DrainTarget { why, allow_outage });
+            Change::new("drain", Kind::Target, &name, request).run(context, flags).await
         }
         FleetCommand::Label { name, labels, remove, allow_outage, flags } => {
             let labels = BTreeMap::from_iter(labels);
             let request =
-                json!({ "labels": labels, "remove": remove, "allow_outage": allow_outage });
-            Change::relabel(&name, request).run(context, flags).await
+                api::relabel_target(&name, &RelabelTarget { labels, remove, allow_outage });
+            Change::new("relabel", Kind::Target, &name, request).run(context, flags).await
         }
-        FleetCommand::Rename { name, new_name, flags } => {
-            Change::rename(Kind::Target, &name, &new_name).run(context, flags).await
-        }
-        FleetCommand::Rm { name, flags } => {
-            Change::remove(Kind::Target, &name).run(context, flags).await
-        }
+        FleetCommand::Rename(args) => change::rename(context, Kind::Target, args).await,
+        FleetCommand::Rm(args) => change::remove(context, Kind::Target, args).await,
     }
 }
 
 async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit> {
-    let mut query = Vec::new();
-    query.extend(args.env.map(|name| ("environment", name)));
-    query.extend(args.region.map(|name| ("region", name)));
-    query.extend(args.zone.map(|name| ("zone", name)));
-    query.extend(args.connected.map(|connected| ("connected", connected.to_string())));
-
-    let items = first_items(context, client, &["v1", "targets"], &query, args.limit).await?;
-    let targets: Vec<TargetView> = views::read_all(&items)?;
+    let filter = TargetFilter {
+        environment: parse_optional(args.env)?,
+        region: args.region,
+        zone: args.zone,
+        connected: args.connected,
+        ..Default::default()
+    };
+    let (targets, items) =
+        Answer::unzip(first_items(context, client, api::list_targets(&filter), args.limit).await?);
     let row = |target: TargetView| {
         let state = state(context, &target);
         let agent = agent(&target);
@@ -189,7 +177,7 @@ fn runs(context: &Context, running: &RunningView, all: &[RunningView]) -> String
         text += &format!(" in {}", running.environment);
     }
     if running.health != TargetHealth::Healthy {
-        text += &format!(" {}", context.output.state(running.health.name()));
+        text += &format!(" {}", context.output.state(&running.health));
     }
     if running.idle {
         text += " (no instances)";
@@ -207,7 +195,7 @@ fn agent(target: &TargetView) -> String {
 
 fn state(context: &Context, target: &TargetView) -> String {
     let since = target.lost_at.map(|at| format!(" {}", human::ago(at, context.now_ms())));
-    let state = context.output.state(&views::name(target.state)) + &since.unwrap_or_default();
+    let state = context.output.state(&target.state) + &since.unwrap_or_default();
     if target.drained {
         format!("{state}, drained")
     } else if target.cordoned.is_some() {
@@ -217,9 +205,8 @@ fn state(context: &Context, target: &TargetView) -> String {
     }
 }
 
-fn print(context: &Context, value: &Value) -> Result<Exit> {
-    let target: TargetView = views::read(value)?;
-    context.output.result(value, || text(context, &target))?;
+fn print(context: &Context, target: &Answer<TargetView>) -> Result<Exit> {
+    context.output.result(&target.value, || text(context, &target.view))?;
     Ok(Exit::Done)
 }
 
@@ -243,7 +230,7 @@ fn text(context: &Context, target: &TargetView) -> String {
             "\n{} {release} in {}: {}, {serving}, reported {}\n",
             seen.pipeline,
             seen.environment,
-            context.output.state(seen.progress.name()),
+            context.output.state(&seen.progress),
             human::ago(seen.at, now)
         );
 
@@ -259,7 +246,7 @@ fn text(context: &Context, target: &TargetView) -> String {
                 "  {} {} {} {}{restarts}\n",
                 instance.service,
                 instance.release,
-                instance.state.name(),
+                instance.state,
                 ports.join(" ")
             );
         }

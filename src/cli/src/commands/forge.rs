@@ -1,14 +1,17 @@
 //! `swell forge`: manages the forges, such as GitHub, whose pushes trigger builds.
 
 use clap::builder::PossibleValuesParser;
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::or_dash;
 use crate::{
     context::Context,
     failure::{Exit, Result},
+    input::{parse, parse_optional},
     output::table,
 };
+use swell_api::forge::{ForgeSummary, ForgeView};
+use swell_client::{Answer, api};
 use swell_model::trigger::Provider;
 
 /// Subcommands of `swell forge`
@@ -27,7 +30,7 @@ pub enum ForgeCommand {
 }
 
 /// `swell forge set NAME`
-#[derive(Debug, clap::Args, Serialize)]
+#[derive(Debug, clap::Args)]
 pub struct SetArgs {
     /// Name of the forge
     pub name: String,
@@ -60,12 +63,23 @@ pub async fn run(context: &Context, command: ForgeCommand) -> Result<Exit> {
     let client = context.client()?;
     match command {
         ForgeCommand::Set(args) => {
-            let forge = client.post(&["v1", "forges"], &json!(args)).await?;
-            context.output.result(&forge, || text(std::slice::from_ref(&forge)))?;
+            let request = ForgeView {
+                name: parse(&args.name)?,
+                provider: parse(&args.provider)?,
+                url: args.url,
+                owner: args.owner,
+                ssh_host: args.ssh_host,
+                api_url: args.api_url,
+                hook_secret: parse_optional(args.hook_secret)?,
+                token_secret: parse_optional(args.token_secret)?,
+            };
+            let forge = client.send(api::set_forge(&request)).await?;
+
+            context.output.result(&forge.value, || text(vec![forge.view]))?;
             context.output.progress(
                 "its pipelines now build every branch that has their file, and deploy as that says",
             );
-            if args.hook_secret.is_some() {
+            if request.hook_secret.is_some() {
                 context.output.progress(format!(
                     "let it send pushes and pull requests to {}/hooks/{}",
                     client.addr(),
@@ -74,11 +88,11 @@ pub async fn run(context: &Context, command: ForgeCommand) -> Result<Exit> {
             }
         }
         ForgeCommand::Ls => {
-            let forges = client.list_all(&["v1", "forges"], &[]).await?;
-            context.output.result(&json!({ "items": forges }), || text(&forges))?;
+            let (forges, items) = Answer::unzip(client.list_all(api::list_forges()).await?);
+            context.output.result(&json!({ "items": items }), || text(forges))?;
         }
         ForgeCommand::Rm { name } => {
-            client.change(&["v1", "forges", &name], &[], None).await?;
+            client.send(api::remove_forge(&name)).await?;
             context
                 .output
                 .result(&json!({ "removed": name }), || format!("removed forge {name}\n"))?;
@@ -87,11 +101,17 @@ pub async fn run(context: &Context, command: ForgeCommand) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn text(forges: &[Value]) -> String {
-    let fields = ["name", "provider", "url", "owner", "hook_secret", "token_secret"];
-    let rows = forges
-        .iter()
-        .map(|forge| fields.map(|field| forge[field].as_str().unwrap_or("-").to_owned()));
+fn text(forges: Vec<ForgeSummary>) -> String {
+    let rows = forges.into_iter().map(|forge| {
+        [
+            forge.name,
+            forge.provider.to_string(),
+            forge.url,
+            or_dash(forge.owner),
+            or_dash(forge.hook_secret),
+            or_dash(forge.token_secret),
+        ]
+    });
     table(
         ["FORGE", "PROVIDER", "URL", "OWNER", "HOOK SECRET", "TOKEN SECRET"],
         rows,

@@ -9,21 +9,20 @@ use crate::{
     human,
     output::table,
     roles::GatewayCommand,
-    views,
 };
 use swell_api::fleet::GatewayView;
+use swell_client::{Answer, api};
 
 /// Runs a subcommand of `swell gateway`.
 pub async fn run(context: &Context, command: GatewayCommand) -> Result<Exit> {
     let client = context.client()?;
     match command {
         GatewayCommand::Ls => {
-            let items = client.list_all(&["v1", "gateways"], &[]).await?;
-            let gateways = views::read_all(&items)?;
+            let (gateways, items) = Answer::unzip(client.list_all(api::list_gateways()).await?);
             context.output.result(&json!({ "items": items }), || text(context, gateways))?;
         }
         GatewayCommand::Rm { name } => {
-            client.change(&["v1", "gateways", &name], &[], None).await?;
+            client.send(api::remove_gateway(&name)).await?;
             context
                 .output
                 .result(&json!({ "removed": name }), || format!("removed gateway {name}\n"))?;
@@ -40,7 +39,7 @@ fn text(context: &Context, mut gateways: Vec<GatewayView>) -> String {
 
     let row = |gateway: GatewayView| {
         let left = gateway.disconnected_at.map(|at| human::ago(at, context.now_ms()));
-        [gateway.name, views::name(gateway.state), or_dash(left), gateway.serves]
+        [gateway.name, gateway.state.to_string(), or_dash(left), gateway.serves]
     };
     let header = ["GATEWAY", "STATE", "DISCONNECTED", "SERVES"];
     table(header, gateways.into_iter().map(row), "no gateways; start one with `swell gateway`")

@@ -3,13 +3,12 @@
 
 use std::io::{self, BufRead as _, Read as _};
 
-use reqwest::Url;
-
 use crate::{
     context::Context,
     credentials,
     failure::{Exit, Failure, Result},
 };
+use swell_client::Url;
 
 /// Maximum number of bytes read from git's request.
 const REQUEST_BYTES_MAX: u64 = 64 << 10;
@@ -43,11 +42,9 @@ fn is_for(request: &[String], addr: &str) -> bool {
     let value = |key: &str| {
         request.iter().rev().find_map(|line| line.strip_prefix(key)).unwrap_or_default()
     };
-    let (Ok(asked), Ok(ours)) =
-        (Url::parse(&format!("{}://{}", value("protocol="), value("host="))), Url::parse(addr))
-    else {
-        return false;
-    };
+    let asked = format!("{}://{}", value("protocol="), value("host="));
+    let Ok(asked) = Url::parse(&asked) else { return false };
+    let Ok(ours) = Url::parse(addr) else { return false };
     !value("host=").contains(['@', '/', '\\', '?', '#']) && asked.origin() == ours.origin()
 }
 

@@ -11,6 +11,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     trust,
 };
+use swell_client::api;
 use swell_model::ids::RepositoryName;
 
 /// The variable that carries the token to git. Other users could read it in an argument.
@@ -28,7 +29,7 @@ pub struct GitRemoteArgs {
 /// Runs `swell git-remote`. Git's helper replaces this process, so this returns only a failure.
 pub async fn run(context: &Context, args: GitRemoteArgs) -> Result<Exit> {
     let client = context.client()?;
-    client.get(&["v1", "repositories", args.repository.as_str()], &[]).await?;
+    client.send(api::get_repository(args.repository.as_str())).await?;
     let url = format!("{}/git/{}", client.addr(), args.repository);
     let token = credentials::find(&context.settings, &context.var)?.unwrap_or_default();
 

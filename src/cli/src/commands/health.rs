@@ -42,7 +42,7 @@ pub fn columns(context: &Context, deployment: &DeploymentView) -> [String; 3] {
         0 => format!("{}/{}", health.healthy, health.total),
         _ => format!("{serving}/{wanted}"),
     };
-    let state = format!("{} {count}", context.output.state(health.state.name()));
+    let state = format!("{} {count}", context.output.state(&health.state));
     [releases, state, health.restarts.to_string()]
 }
 
@@ -77,7 +77,7 @@ fn names(targets: &TargetSet) -> String {
 
 /// Formats a deployment's health, such as `shop in production is down: 0 of 6 targets healthy; …`.
 pub fn sentence(DeploymentView { pipeline, environment, health, .. }: &DeploymentView) -> String {
-    format!("{pipeline} in {environment} is {}: {}", health.state.name(), health.summary)
+    format!("{pipeline} in {environment} is {}: {}", health.state, health.summary)
 }
 
 /// Describes a deployment that has no release because its last rollout was rolled back. Returns the
@@ -113,7 +113,11 @@ fn failed_first_deploy_lines(deployment: &DeploymentView) -> Option<String> {
 /// table.
 pub fn alerts(deployments: &[DeploymentView]) -> String {
     let mut out = String::new();
-    for deployment in deployments.iter().filter(|deployment| deployment.health.state.is_broken()) {
+    for deployment in deployments {
+        // A state that only a newer server knows may be a failure, so it gets an alert too.
+        if deployment.health.state.known().is_some_and(|state| !state.is_broken()) {
+            continue;
+        }
         out += &format!("\n{}\n", sentence(deployment));
         if let Some(failure) = &deployment.health.failure {
             out += &format!(

@@ -4,15 +4,15 @@ use serde_json::{Value, json};
 
 use super::or_dash;
 use crate::{
-    client::{Client, PAGE_ITEMS},
     context::Context,
     failure::{Exit, Result},
-    follow::short_ref,
+    follow::{FollowedResource, short_ref},
     human,
+    input::parse_optional,
     output::table,
-    views,
 };
-use swell_api::{build::BuildView, rollout::RolloutView};
+use swell_api::{build::BuildFilter, rollout_requests::RolloutFilter};
+use swell_client::{Answer, PAGE_ITEMS, api};
 
 /// Base number of pages to search. Four more are added for each full page that `--limit` asks for.
 /// The server examines up to 500 entries per page.
@@ -34,34 +34,36 @@ pub struct HistoryArgs {
 /// Runs `swell history`.
 pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
     let client = context.client()?;
-    let mut query: Vec<(&str, String)> =
-        args.pipeline.clone().map(|name| ("pipeline", name)).into_iter().collect();
+    let pipeline = parse_optional(args.pipeline.as_ref())?;
+    let query = BuildFilter { pipeline, ..Default::default() };
     let pages = args.limit / PAGE_ITEMS * 4 + SEARCHED_PAGES;
     let (builds, older_builds) = match args.env {
         Some(_) => (Vec::new(), None),
-        None => client.search(&["v1", "builds"], &query, args.limit, pages).await?,
+        None => client.search(api::list_builds(&query), args.limit, pages).await?,
     };
-    query.extend(args.env.clone().map(|name| ("environment", name)));
+    let environment = parse_optional(args.env.as_ref())?;
+    let query = RolloutFilter { pipeline: query.pipeline, environment, ..Default::default() };
 
     let (rollouts, older_rollouts) =
-        client.search(&["v1", "rollouts"], &query, args.limit, pages).await?;
-    let mut items: Vec<(u64, &str, &Value)> = Vec::new();
-    items.extend(builds.iter().map(|value| (created_at(value), "build", value)));
-    items.extend(rollouts.iter().map(|value| (created_at(value), "rollout", value)));
-    items.sort_by_key(|(at, ..)| std::cmp::Reverse(*at));
+        client.search(api::list_rollouts(&query), args.limit, pages).await?;
+    let mut items: Vec<Answer<FollowedResource>> =
+        builds.into_iter().map(Answer::convert).collect();
+    items.extend(rollouts.into_iter().map(Answer::convert::<FollowedResource>));
+    items.sort_by_key(|item| std::cmp::Reverse(item.view.created_at()));
     items.truncate(args.limit);
     if items.is_empty() {
         // An unknown name is an error only if the list is empty, because a removed resource may
         // still have a history.
-        must_exist(&client, "pipelines", args.pipeline).await?;
-        must_exist(&client, "environments", args.env).await?;
+        if let Some(name) = &args.pipeline {
+            client.send(api::get_pipeline(name)).await?;
+        }
+        if let Some(name) = &args.env {
+            client.send(api::get_environment(name)).await?;
+        }
     }
 
-    let rows = items
-        .iter()
-        .map(|(_, kind, value)| row(kind, value, context.now_ms()))
-        .collect::<Result<Vec<_>>>()?;
-    let value = json!({ "items": items.iter().map(|(_, kind, value)| json!({ "kind": kind, *kind: value })).collect::<Vec<_>>() });
+    let value = json!({ "items": Vec::from_iter(items.iter().map(tagged)) });
+    let rows = items.into_iter().map(|item| row(item.view, context.now_ms()));
     let header = ["ID", "AGE", "ACTION", "STATE", "RELEASE", "REF/ENV", "BY"];
     context.output.result(&value, || {
         table(header, rows, "no builds or rollouts; push, or run `swell build PIPELINE`")
@@ -74,43 +76,39 @@ pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn must_exist(client: &Client, collection: &str, name: Option<String>) -> Result<()> {
-    match name {
-        Some(name) => client.get(&["v1", collection, &name], &[]).await.map(drop),
-        None => Ok(()),
-    }
+/// An entry of the list for `--json`.
+fn tagged(item: &Answer<FollowedResource>) -> Value {
+    let kind = item.view.kind().name();
+    json!({ "kind": kind, kind: item.value })
 }
 
-fn created_at(value: &Value) -> u64 {
-    value.get("created_at").and_then(Value::as_u64).unwrap_or_default()
-}
-
-fn row(kind: &str, value: &Value, now: u64) -> Result<[String; 7]> {
-    if kind == "build" {
-        let build: BuildView = views::read(value)?;
-        let what = format!("build {} {}", build.pipeline, human::short(&build.commit));
-        let place = short_ref(&build.git_ref).to_owned();
-        return Ok([
-            build.id,
-            human::ago(build.created_at, now),
-            what,
-            build.state.to_string(),
-            or_dash(build.release),
-            place,
-            build.by,
-        ]);
+fn row(resource: FollowedResource, now: u64) -> [String; 7] {
+    match resource {
+        FollowedResource::Build(build) => {
+            let what = format!("build {} {}", build.pipeline, human::short(&build.commit));
+            let place = short_ref(&build.git_ref).to_owned();
+            [
+                build.id,
+                human::ago(build.created_at, now),
+                what,
+                build.state.to_string(),
+                or_dash(build.release),
+                place,
+                build.by,
+            ]
+        }
+        FollowedResource::Rollout(rollout) => {
+            let what = format!("{} {}", rollout.purpose, rollout.pipeline);
+            let age = human::ago(rollout.created_at, now);
+            [
+                rollout.id,
+                age,
+                what,
+                rollout.state.to_string(),
+                rollout.release,
+                rollout.environment,
+                rollout.by,
+            ]
+        }
     }
-
-    let rollout: RolloutView = views::read(value)?;
-    let what = format!("{} {}", rollout.purpose.name(), rollout.pipeline);
-    let age = human::ago(rollout.created_at, now);
-    Ok([
-        rollout.id,
-        age,
-        what,
-        rollout.state.to_string(),
-        rollout.release,
-        rollout.environment,
-        rollout.by,
-    ])
 }

@@ -1,14 +1,12 @@
 //! `swell hold`: stops and resumes the automatic deploys of a pipeline to an environment.
 
-use serde_json::{Value, json};
-
 use super::choose;
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    views,
 };
-use swell_api::rollout::RolloutView;
+use swell_api::{request::Why, rollout::RolloutView};
+use swell_client::api;
 
 /// Subcommands of `swell hold`.
 #[derive(Debug, clap::Subcommand)]
@@ -38,20 +36,18 @@ pub struct Place {
 /// Runs `swell hold`.
 pub async fn run(context: &Context, command: HoldCommand) -> Result<Exit> {
     let client = context.client()?;
-    let (Place { pipeline, env }, request, state) = match command {
-        HoldCommand::Set { place, why } => (place, Some(json!({ "why": why })), "are on hold"),
+    let (Place { pipeline, env }, why, state) = match command {
+        HoldCommand::Set { place, why } => (place, Some(Why { why }), "are on hold"),
         HoldCommand::Lift(place) => {
             (place, None, "resume with the next release; one that was skipped needs `swell deploy`")
         }
     };
     let environment = choose::environment(context, &client, env).await?;
-    let value = client
-        .change(
-            &["v1", "environments", &environment, "deployments", &pipeline, "hold"],
-            &[],
-            request.as_ref(),
-        )
-        .await?;
+    let request = match why {
+        Some(why) => api::hold_deploys(&environment, &pipeline, &why),
+        None => api::lift_hold(&environment, &pipeline),
+    };
+    let value = client.send(request).await?.value;
 
     context
         .output
@@ -60,11 +56,10 @@ pub async fn run(context: &Context, command: HoldCommand) -> Result<Exit> {
 }
 
 /// Says so if automatic deploys stay on hold after `rollout`.
-pub(super) fn mention(context: &Context, rollout: &Value) -> Result<()> {
-    let RolloutView { pipeline, environment, hold_stays, .. } = views::read(rollout)?;
-    if hold_stays {
+pub(super) fn mention(context: &Context, rollout: &RolloutView) {
+    let RolloutView { pipeline, environment, hold_stays, .. } = rollout;
+    if *hold_stays {
         let lift = format!("swell hold lift {pipeline} -e {environment}");
         context.output.progress(format!("automatic deploys are on hold; `{lift}` resumes them"));
     }
-    Ok(())
 }

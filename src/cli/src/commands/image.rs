@@ -4,15 +4,15 @@ use std::{fs::File, path::PathBuf};
 
 use serde_json::{Value, json};
 
-use super::artifact::{body_of, packed};
+use super::artifact::packed;
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result, file_error},
     human,
     output::table,
-    views,
 };
-use swell_api::release::ImageView;
+use swell_api::release::{ImageQuery, ImageView};
+use swell_client::{Answer, api};
 use swell_model::image::ImageName;
 
 /// Subcommands of `swell image`
@@ -55,12 +55,8 @@ pub struct ImageChoice {
 }
 
 impl ImageChoice {
-    fn query(self) -> Vec<(&'static str, String)> {
-        self.name
-            .map(|name| ("image", name.to_string()))
-            .into_iter()
-            .chain(self.arch.map(|arch| ("architecture", arch)))
-            .collect()
+    fn query(self) -> ImageQuery {
+        ImageQuery { image: self.name, architecture: self.arch }
     }
 }
 
@@ -71,27 +67,23 @@ pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
         ImageCommand::Import { file, choice } => {
             let (archive, size) = archive(context, file).await?;
             context.output.progress(format!("sending {}", human::bytes(size)));
-            let image =
-                client.upload(&["v1", "images"], &choice.query(), || body_of(&archive)).await?;
-            show(context, &image, vec![views::read(&image)?])?;
+            let image = client.upload(api::import_image(&choice.query()), Some(&archive)).await?;
+            show(context, &image.value, vec![image.view])?;
         }
         ImageCommand::Pull { reference, choice } => {
             context.output.progress(format!("pulling {reference}"));
             // Send the pull as an upload, so that it can run for as long as the server answers
             // probes.
-            let image = client
-                .upload(&["v1", "image-pulls", reference.as_str()], &choice.query(), || {
-                    Ok("".into())
-                })
-                .await?;
-            show(context, &image, vec![views::read(&image)?])?;
+            let image =
+                client.upload(api::pull_image(reference.as_str(), &choice.query()), None).await?;
+            show(context, &image.value, vec![image.view])?;
         }
         ImageCommand::Ls => {
-            let items = client.list_all(&["v1", "images"], &[]).await?;
-            show(context, &json!({ "items": items }), views::read_all(&items)?)?;
+            let (images, items) = Answer::unzip(client.list_all(api::list_images()).await?);
+            show(context, &json!({ "items": items }), images)?;
         }
         ImageCommand::Rm { image } => {
-            client.change(&["v1", "images", image.as_str()], &[], None).await?;
+            client.send(api::remove_image(image.as_str())).await?;
             context
                 .output
                 .result(&json!({ "removed": image }), || format!("removed image {image}\n"))?;

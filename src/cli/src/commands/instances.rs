@@ -3,18 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
-
 use super::{
     change::{Change, ChangeArgs},
     choose, health, poll,
 };
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
+    input::{parse, parse_optional},
 };
-use swell_api::fleet::DeploymentView;
+use swell_api::{
+    fleet::DeploymentView,
+    services::{MoveInstance, ScaleServices},
+};
+use swell_client::{Answer, Client, api};
 use swell_model::placement::MovedData;
 
 /// `swell scale PIPELINE SERVICE=N…`
@@ -82,7 +84,13 @@ pub async fn scale(context: &Context, args: ScaleArgs) -> Result<Exit> {
     let changed = Changed::find(context, &common, &pipeline, instances.keys()).await?;
 
     let object = format!("{pipeline} in {}", changed.environment);
-    let request = json!({ "pipeline": pipeline, "instances": instances, "why": common.why });
+    let counts = instances.iter().map(|(service, count)| Ok((parse(service)?, *count)));
+    let body = ScaleServices {
+        pipeline: parse(&pipeline)?,
+        instances: counts.collect::<Result<_>>()?,
+        why: common.why.clone(),
+    };
+    let request = api::scale_services(&changed.environment, &body);
     let change = Change::of_instances("scale", object, &changed.environment, request);
     change.run(context, common.flags).await?;
     changed.wait(context, &common).await
@@ -95,10 +103,15 @@ pub async fn move_instance(context: &Context, args: MoveArgs) -> Result<Exit> {
 
     let data = if copied { MovedData::Copied } else { MovedData::Empty };
     let object = format!("{service} of {pipeline} in {} to {to}", changed.environment);
-    let request = json!({
-        "pipeline": pipeline, "service": service, "from": from, "to": to, "data": data,
-        "why": common.why,
-    });
+    let body = MoveInstance {
+        pipeline: parse(&pipeline)?,
+        service: parse(&service)?,
+        from: parse_optional(from)?,
+        to: parse(&to)?,
+        data,
+        why: common.why.clone(),
+    };
+    let request = api::move_instance(&changed.environment, &body);
     let change = Change::of_instances("move", object, &changed.environment, request);
     change.run(context, common.flags).await?;
     changed.wait(context, &common).await
@@ -122,16 +135,16 @@ impl Changed {
         services: impl Iterator<Item = &String>,
     ) -> Result<Self> {
         let client = context.client()?;
-        let deployments = choose::deployments(&client, Some(pipeline)).await?;
+        let (deployments, _) = Answer::unzip(choose::deployments(&client, Some(pipeline)).await?);
         let named = choose::named_environment(context, args.env.clone());
-        let running = Vec::from_iter(deployments.iter().filter(|(one, _)| one.stable.is_some()));
+        let running = Vec::from_iter(deployments.iter().filter(|one| one.stable.is_some()));
         let environment = match (named, running.as_slice()) {
-            (None, [(only, _)]) => only.environment.clone(),
+            (None, [only]) => only.environment.clone(),
             (named, _) => choose::environment(context, &client, named).await?,
         };
 
-        let before = deployments.into_iter().find(|(one, _)| one.environment == environment);
-        let failure = before.and_then(|(deployment, _)| deployment.health.failure);
+        let before = deployments.into_iter().find(|one| one.environment == environment);
+        let failure = before.and_then(|deployment| deployment.health.failure);
         Ok(Self {
             client,
             pipeline: pipeline.to_owned(),
@@ -189,6 +202,6 @@ impl Changed {
     async fn deployment(&self, context: &Context) -> Result<Option<DeploymentView>> {
         let pipeline = Some(self.pipeline.as_str());
         let all = poll::answer(context, || choose::deployments(&self.client, pipeline)).await?;
-        Ok(all.into_iter().map(|(one, _)| one).find(|one| one.environment == self.environment))
+        Ok(all.into_iter().map(|one| one.view).find(|one| one.environment == self.environment))
     }
 }

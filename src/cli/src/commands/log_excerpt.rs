@@ -2,14 +2,13 @@
 //! selects.
 
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Result},
     human,
     output::Tone,
-    views,
 };
-use swell_api::log::{ExcerptLineView, ExcerptView};
+use swell_api::log::{ExcerptLineView, ExcerptQuery, ExcerptView};
+use swell_client::{Answer, Client, api};
 
 /// The flags of `swell logs` that ask for an excerpt.
 #[derive(Debug, clap::Args)]
@@ -33,11 +32,9 @@ pub async fn print(
     attempt: Option<u32>,
     args: ExcerptArgs,
 ) -> Result<Exit> {
-    let mut query = Vec::from_iter(args.search.map(|text| ("search", text)));
-    query.extend(attempt.map(|number| ("attempt", number.to_string())));
-    query.extend(args.context.map(|lines| ("context", lines.to_string())));
-    let value = client.get(&["v1", "builds", id, "log", "excerpt"], &query).await?;
-    let ExcerptView { lines, line_count, match_count, complete } = views::read(&value)?;
+    let query = ExcerptQuery { attempt, search: args.search, context: args.context };
+    let Answer { view, value } = client.send(api::get_build_log_excerpt(id, &query)).await?;
+    let ExcerptView { lines, line_count, match_count, complete } = view;
     let output = &context.output;
     let shows_folds = args.errors || args.context.is_some();
     output.result(&value, || {

@@ -9,8 +9,8 @@ use tokio::time::timeout;
 use crate::{
     failure::{Exit, Failure, Result},
     output::Output,
-    sse::SILENCE_MAX,
 };
+use swell_client::{Download, sse::SILENCE_MAX};
 
 /// The longest line of the API's log stream, in bytes.
 const LINE_BYTES_MAX: usize = 8 << 20;
@@ -30,7 +30,7 @@ enum Form {
 /// after a long silence, so that the caller can check whether the server is still there.
 pub async fn print(
     output: &Output,
-    mut response: reqwest::Response,
+    mut response: Download,
     is_followed: bool,
     mut text_of: impl FnMut(&mut Value) -> Result<Option<String>>,
 ) -> Result<()> {
@@ -75,10 +75,7 @@ fn json(entry: &Value) -> Result<String> {
 
 /// Reads the next bytes and returns the objects that they complete. `rest` keeps the start of the
 /// following, incomplete object.
-async fn next_entries(
-    response: &mut reqwest::Response,
-    rest: &mut Vec<u8>,
-) -> Result<Option<Vec<Value>>> {
+async fn next_entries(response: &mut Download, rest: &mut Vec<u8>) -> Result<Option<Vec<Value>>> {
     let chunk = response.chunk().await.map_err(|error| {
         Failure::new(Exit::Unreachable, "unreachable", format!("the log was cut off: {error}"))
             .hint("run the command again")

@@ -12,9 +12,9 @@ use crate::{
     context::Context,
     credentials,
     failure::{Exit, Failure, Result, file_error},
-    trust, views,
+    trust,
 };
-use swell_api::token::WhoamiView;
+use swell_client::api;
 use swell_model::digest::Digest;
 
 /// The longest token, in bytes.
@@ -54,17 +54,16 @@ pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
     }
 
     let authorities = match args.ca_hash {
-        Some(hash) => Some(trust::fetch(&servers, hash, &token).await?),
+        Some(hash) => Some(swell_client::fetch_authority(&servers, hash, &token).await?),
         None => context.authorities()?,
     };
     let client = context.client_with(Some(token.clone()), authorities.as_deref())?;
-    let value = client.get(&["v1", "whoami"], &[]).await?;
+    let who = client.send(api::get_identity()).await?.view;
     let path = credentials::store(addr, &token, &context.var)?;
     if let Some(pem) = authorities {
         trust::store(&servers, &pem, &context.var)?;
     }
 
-    let who: WhoamiView = views::read(&value)?;
     let result = json!({ "addr": client.addr(), "role": who.role, "name": who.name, "file": path });
     context.output.result(&result, || {
         format!(

@@ -1,7 +1,6 @@
 //! `swell logs`: the output of running services; the log of a build, also while it runs; or the
 //! last output of a rollout's failed targets.
 
-use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -12,18 +11,18 @@ use super::{
     printed_lines::PrintedLines,
 };
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
     follow::{FollowedResource, ResourceKind, failed_targets},
     human,
+    input::{parse, parse_optional},
     output::Tone,
-    views,
 };
 use swell_api::{
-    log::{LogLine, ServiceLogEntry},
-    rollout::RolloutView,
+    log::{LogLine, LogQuery, ServiceLogEntry, ServiceLogQuery},
+    open::Open,
 };
+use swell_client::{Answer, Client, ErrorKind, api};
 use swell_model::units::Millis;
 
 /// `swell logs WHAT`
@@ -83,8 +82,7 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
     }
 
     if kind == ResourceKind::Rollout {
-        let value = client.get(&["v1", "rollouts", &args.id], &[]).await?;
-        let rollout: RolloutView = views::read(&value)?;
+        let Answer { view: rollout, value } = client.send(api::get_rollout(&args.id)).await?;
         let failures = value.get("failures").cloned().unwrap_or_else(|| json!([]));
         context.output.result(&json!({ "failures": failures }), || {
             match failed_targets(&rollout.failures) {
@@ -115,20 +113,16 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
     }
 
     let (pipeline, service) = args.id.split_once('/').unwrap_or((&args.id, ""));
-    let query = [
-        ("environment", choose::named_environment(context, args.env)),
-        ("service", (!service.is_empty()).then(|| service.to_owned())),
-        ("target", args.target),
-        ("tail", args.tail.map(|lines| lines.to_string())),
-        ("since_ms", args.since.map(|age| age.0.to_string())),
-        ("follow", Some(args.follow.to_string())),
-    ];
-
-    let query: Vec<_> =
-        query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let path = ["v1", "pipelines", pipeline, "logs"];
+    let query = ServiceLogQuery {
+        environment: parse_optional(choose::named_environment(context, args.env))?,
+        service: if service.is_empty() { None } else { Some(parse(service)?) },
+        target: parse_optional(args.target)?,
+        tail: args.tail,
+        since_ms: args.since.map(|age| age.0),
+        follow: args.follow,
+    };
     tokio::select! {
-        printed = print_services(context, client, &path, query, args.follow) => printed?,
+        printed = print_services(context, client, pipeline, query) => printed?,
         () = context.interrupt.pressed(), if args.follow => {}
     }
     if args.follow && context.output.json {
@@ -139,24 +133,22 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
 
 /// Extra time that is requested when a log is resumed. A server measures `since_ms` from when it
 /// handles the request, which may be delayed by timeouts at other servers and by an election.
-const RESUME_OVERLAP_MS: u128 = 120_000;
+const RESUME_OVERLAP_MS: u64 = 120_000;
 
 /// Prints the log of services. If a followed log is interrupted, it is requested again from before
 /// it was first opened, and lines that were already printed are skipped.
 async fn print_services(
     context: &Context,
     client: &Client,
-    path: &[&str],
-    mut query: Vec<(&str, String)>,
-    follow: bool,
+    pipeline: &str,
+    mut query: ServiceLogQuery,
 ) -> Result<()> {
-    let mut response = client.stream(path, &query, HeaderMap::new()).await?;
+    let follow = query.follow;
+    let mut response = client.download(api::get_service_logs(pipeline, &query)).await?;
     let opened = Instant::now();
     let mut printed = PrintedLines::default();
     loop {
-        let text_of = |entry: &mut Value| {
-            printed.insert(entry).then(|| service_text(context, entry)).transpose()
-        };
+        let text_of = |entry: &mut Value| service_text(context, &mut printed, entry);
         let ended = log_stream::print(&context.output, response, follow, text_of).await;
         if !follow || ended.as_ref().is_err_and(|failure| failure.exit() != Exit::Unreachable) {
             return ended;
@@ -167,12 +159,11 @@ async fn print_services(
         let lost = Instant::now();
         response = loop {
             tokio::time::sleep(context.pace.retry_every).await;
-            query.retain(|(name, _)| !matches!(*name, "tail" | "since_ms"));
-            query
-                .push(("since_ms", (opened.elapsed().as_millis() + RESUME_OVERLAP_MS).to_string()));
-            match client.stream(path, &query, HeaderMap::new()).await {
-                Err(failure)
-                    if failure.exit() == Exit::Unreachable
+            query.tail = None;
+            query.since_ms = Some(opened.elapsed().as_millis() as u64 + RESUME_OVERLAP_MS);
+            match client.download(api::get_service_logs(pipeline, &query)).await {
+                Err(error)
+                    if error.kind == ErrorKind::Unreachable
                         && lost.elapsed() < context.pace.away_max => {}
                 answered => break answered?,
             }
@@ -181,16 +172,27 @@ async fn print_services(
 }
 
 /// Formats one log entry. Every line begins with its origin, even after a carriage return, so that
-/// one service cannot forge the output of another.
-fn service_text(context: &Context, entry: &mut Value) -> Result<String> {
+/// one service cannot forge the output of another. Returns `None` for a line in `printed`.
+fn service_text(
+    context: &Context,
+    printed: &mut PrintedLines,
+    entry: &mut Value,
+) -> Result<Option<String>> {
     let printable = |text: &str| human::printable(text.trim_end_matches('\r'));
-    let (at, target, service, text) = match views::read(entry)? {
-        ServiceLogEntry::Log { at, target, service, text, .. } => {
+    let parsed: Open<ServiceLogEntry> = Answer::read(entry.clone())?.view;
+    let (at, target, service, text) = match parsed {
+        Open::Known(ServiceLogEntry::Log { at, target, service, run, text, .. }) => {
+            if !printed.insert(&target, run, at) {
+                return Ok(None);
+            }
             (at, target, service, printable(&text))
         }
-        ServiceLogEntry::Notice { text } => {
+        Open::Known(ServiceLogEntry::Notice { text }) => {
             context.output.error_line(printable(&text));
-            return Ok(String::new());
+            return Ok(Some(String::new()));
+        }
+        Open::Unknown(kind) => {
+            return Ok(Some(format!("(an entry of the unknown type `{kind}`)\n")));
         }
     };
 
@@ -200,7 +202,7 @@ fn service_text(context: &Context, entry: &mut Value) -> Result<String> {
     );
     let lines = text.split('\n').map(|line| format!("{origin} {line}\n")).collect();
     entry["text"] = text.into();
-    Ok(lines)
+    Ok(Some(lines))
 }
 
 /// Prints the logs of the requested attempt and later ones until the build ends. A broken
@@ -209,62 +211,16 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
     let mut attempt = args.attempt;
     let mut reader = Reader { context, start: 0, tail: args.tail };
     let mut away_since: Option<Instant> = None;
-    let path = ["v1", "builds", &args.id];
+
     loop {
-        // Fetch the build's state before reading the log, so that output written after this state
-        // is read in the next round.
-        let seen = tokio::select! {
-            seen = client.get_once(&path) => seen,
+        let read = tokio::select! {
+            read = follow_attempt(client, args, &mut reader, &mut attempt) => read,
             () = context.interrupt.pressed() => break,
         };
-        let read = match seen {
-            Ok(value) => {
-                let resource = FollowedResource::read(ResourceKind::Build, &value)?;
-                let FollowedResource::Build(build) = &resource else { break };
-                let number = *attempt
-                    .get_or_insert(build.attempts.last().map_or(1, |attempt| attempt.number));
-                let attempt_ended = build
-                    .attempts
-                    .iter()
-                    .any(|attempt| attempt.number == number && attempt.end.is_some());
-                let read = tokio::select! {
-                    read = reader.read(client, &args.id, Some(number), true) => read,
-                    () = context.interrupt.pressed() => break,
-                };
-                let is_missing = matches!(&read, Err(failure) if matches!(failure.code(), "no_log" | "not_found"));
-
-                if is_missing || read.is_ok() {
-                    let has_next =
-                        attempt_ended && args.attempt.is_none() && build.attempt_count > number;
-                    let is_over = resource.ended() || (attempt_ended && args.attempt.is_some());
-                    // Warn about a missing log only after the attempt has ended. Until then the log
-                    // may still appear.
-                    if (has_next || is_over)
-                        && let Err(failure) = &read
-                    {
-                        let hint =
-                            failure.hint_text().map(|hint| format!("; {hint}")).unwrap_or_default();
-                        context.output.warn(format!("{}{hint}", failure.detail()));
-                    }
-
-                    if has_next {
-                        attempt = Some(number + 1);
-                        (reader.start, reader.tail) = (0, None);
-                        continue;
-                    }
-                    if is_over {
-                        return over(context, &resource, &value);
-                    }
-                    Ok(())
-                } else {
-                    read
-                }
-            }
-            Err(failure) => Err(failure),
-        };
-
         match read {
-            Ok(()) => away_since = None,
+            Ok(Next::End(exit)) => return Ok(exit),
+            Ok(Next::NextAttempt) => continue,
+            Ok(Next::SameAttempt) => away_since = None,
             Err(failure) if failure.exit() == Exit::Unreachable => {
                 let since = *away_since.get_or_insert_with(|| {
                     context.output.progress("lost the server, reconnecting");
@@ -293,6 +249,51 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
     Ok(Exit::TimedOut)
 }
 
+/// How following continues after the stream of an attempt's log has ended.
+enum Next {
+    SameAttempt,
+    NextAttempt,
+    End(Exit),
+}
+
+/// Prints the log of `attempt`, by default the newest one, until its stream ends.
+async fn follow_attempt(
+    client: &Client,
+    args: &LogsArgs,
+    reader: &mut Reader<'_>,
+    attempt: &mut Option<u32>,
+) -> Result<Next> {
+    // Fetch the build's state before reading the log, so that output written after this state is
+    // read in the next round.
+    let Answer { view: build, value } = client.send_once(api::get_build(&args.id)).await?;
+    let number = *attempt.get_or_insert(build.attempts.last().map_or(1, |last| last.number));
+    let attempt_ended = build.attempts.iter().any(|one| one.number == number && one.end.is_some());
+    let has_next = attempt_ended && args.attempt.is_none() && build.attempt_count > number;
+    let is_over = build.ended || (attempt_ended && args.attempt.is_some());
+
+    if let Err(failure) = reader.read(client, &args.id, Some(number), true).await {
+        if !matches!(failure.code(), "no_log" | "not_found") {
+            return Err(failure);
+        }
+        // Until the attempt has ended, a missing log may still appear.
+        if has_next || is_over {
+            let hint = failure.hint_text().map(|hint| format!("; {hint}")).unwrap_or_default();
+            reader.context.output.warn(format!("{}{hint}", failure.detail()));
+        }
+    }
+
+    if has_next {
+        *attempt = Some(number + 1);
+        reader.start = 0;
+        reader.tail = None;
+        return Ok(Next::NextAttempt);
+    }
+    if is_over {
+        return over(reader.context, &build.into(), &value).map(Next::End);
+    }
+    Ok(Next::SameAttempt)
+}
+
 fn over(context: &Context, resource: &FollowedResource, value: &Value) -> Result<Exit> {
     let exit = resource.exit().unwrap_or(Exit::Done);
     match context.output.json {
@@ -319,16 +320,12 @@ impl Reader<'_> {
         attempt: Option<u32>,
         follow: bool,
     ) -> Result<()> {
-        let mut query = vec![("start", self.start.to_string()), ("follow", follow.to_string())];
-        query.extend(attempt.map(|attempt| ("attempt", attempt.to_string())));
-        query
-            .extend(self.tail.filter(|_| self.start == 0).map(|lines| ("tail", lines.to_string())));
-
-        let response =
-            client.stream(&["v1", "builds", id, "log"], &query, HeaderMap::new()).await?;
+        let tail = if self.start == 0 { self.tail } else { None };
+        let query = LogQuery { attempt, follow, start: self.start, tail };
+        let response = client.download(api::get_build_log(id, &query)).await?;
         let output = &self.context.output;
         let text_of = |entry: &mut Value| {
-            let parsed: LogLine = views::read(entry)?;
+            let parsed: LogLine = Answer::read(entry.clone())?.view;
             self.start = self.start.max(parsed.end);
             entry["type"] = "log".into();
             let text = if output.json { String::new() } else { human::printable(&parsed.text) };

@@ -1,22 +1,18 @@
 //! The servers in `swell cluster` and `swell doctor`: showing them, removing one, moving
 //! leadership, raising the feature level.
 
-use serde_json::json;
-
 use super::or_dash;
 use crate::{
     check::Check,
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
     human,
     output::table,
-    views,
 };
-use swell_api::{
-    cluster::ClusterView,
-    members::{MemberView, MembersView},
+use swell_api::members::{
+    FeatureLevel, MemberView, MembersView, ServerRemovalQuery, TransferRequest,
 };
+use swell_client::{Answer, Client, api};
 use swell_model::ids::ServerName;
 
 /// Options of `swell cluster leave` and `swell cluster remove`
@@ -35,17 +31,15 @@ pub async fn leave(context: &Context, args: ServerRemovalArgs) -> Result<Exit> {
         let failure = Failure::usage("the address names several servers, and only one is to leave");
         return Err(failure.hint("give one with --addr, or run `swell cluster remove NAME`"));
     }
-    let cluster: ClusterView = views::read(&client.get_once(&["v1", "cluster"]).await?)?;
+    let cluster = client.send_once(api::get_cluster()).await?.view;
     remove(context, &cluster.server.to_string(), args).await
 }
 
 /// Runs `swell cluster remove`.
 pub async fn remove(context: &Context, server: &str, args: ServerRemovalArgs) -> Result<Exit> {
-    let value = context
-        .client()?
-        .change(&["v1", "cluster", "servers", server], &[("force", args.force.to_string())], None)
-        .await?;
-    let state = if value["removed"] == true { "was removed" } else { "is leaving" };
+    let request = api::remove_cluster_server(server, &ServerRemovalQuery { force: args.force });
+    let Answer { view, value } = context.client()?.send(request).await?;
+    let state = if view.removed { "was removed" } else { "is leaving" };
     context.output.result(&value, || format!("server {server} {state}\n"))?;
     context.output.progress(
         "Its process ends by itself. Then disable its unit and delete its data directory, which holds the cluster's keys.\n\
@@ -57,17 +51,16 @@ pub async fn remove(context: &Context, server: &str, args: ServerRemovalArgs) ->
 
 /// Runs `swell cluster transfer-leader`.
 pub async fn transfer(context: &Context, to: Option<ServerName>) -> Result<Exit> {
-    let value = context.client()?.post(&["v1", "cluster", "leader"], &json!({ "to": to })).await?;
-    context.output.result(&value, || format!("server {} leads\n", value["leader"]))?;
+    let Answer { view, value } =
+        context.client()?.send(api::transfer_leadership(&TransferRequest { to })).await?;
+    context.output.result(&value, || format!("server {} leads\n", view.leader))?;
     Ok(Exit::Done)
 }
 
 /// Runs `swell cluster raise-feature-level`.
 pub async fn raise_feature_level(context: &Context, level: u32) -> Result<Exit> {
-    let value = context
-        .client()?
-        .post(&["v1", "cluster", "feature-level"], &json!({ "level": level }))
-        .await?;
+    let Answer { value, .. } =
+        context.client()?.send(api::raise_feature_level(&FeatureLevel { level })).await?;
     context.output.result(&value, || format!("the feature level is {level}\n"))?;
     Ok(Exit::Done)
 }
@@ -79,9 +72,9 @@ pub fn text(members: &MembersView, leader: Option<u64>) -> String {
             server.id.to_string(),
             server.name.clone(),
             if leader == Some(server.id) {
-                format!("{}, leads", server.state.name())
+                format!("{}, leads", server.state)
             } else {
-                server.state.name().to_owned()
+                server.state.to_string()
             },
             if server.problem.is_none() { "yes" } else { "no" }.to_owned(),
             or_dash(server.applied.map(|index| index.to_string())),
@@ -131,14 +124,11 @@ fn content_text(members: &MembersView) -> String {
 
 /// One failed check for each server with a problem, or a single passed check if there is none.
 pub async fn checks(client: &Client) -> Vec<Check> {
-    let members: MembersView = match client
-        .get_once(&["v1", "cluster", "servers"])
-        .await
-        .and_then(|value| views::read(&value))
-    {
-        Ok(members) => members,
-        Err(failure) => return vec![Check::from_failure("servers", &failure)],
-    };
+    let members: MembersView =
+        match client.send_once(api::list_cluster_servers()).await.map(|answer| answer.view) {
+            Ok(members) => members,
+            Err(failure) => return vec![Check::from_failure("servers", &failure.into())],
+        };
 
     let mut checks: Vec<Check> =
         problems(&members).map(|(problem, hint)| Check::failed("servers", problem, hint)).collect();

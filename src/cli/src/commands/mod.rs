@@ -83,22 +83,23 @@ mod overview;
 mod poll;
 mod scheduling;
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
-use crate::{client::Client, context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
+use swell_api::page::Page;
+use swell_client::{Answer, Client, Request};
 
 /// How many items a list with `--limit` shows by default.
 pub const LIST_MAX: usize = 1000;
 
 /// The first `limit` items of a list. Warns if it has more.
-async fn first_items(
+async fn first_items<T: DeserializeOwned>(
     context: &Context,
     client: &Client,
-    path: &[&str],
-    query: &[(&str, String)],
+    request: Request<Page<T>>,
     limit: usize,
-) -> Result<Vec<Value>> {
-    let mut items = client.list(path, query, limit.saturating_add(1)).await?;
+) -> Result<Vec<Answer<T>>> {
+    let mut items = client.list(request, limit.saturating_add(1)).await?;
     if items.len() > limit {
         items.truncate(limit);
         context
@@ -117,13 +118,4 @@ fn or_dash(text: Option<String>) -> String {
 fn labels(labels: &std::collections::BTreeMap<String, String>) -> String {
     let labels: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     or_dash(Some(labels.join(",")))
-}
-
-/// Builds a request body from the fields that have a value.
-fn body<const N: usize>(fields: [(&str, Option<Value>); N]) -> Value {
-    fields
-        .into_iter()
-        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
-        .collect::<serde_json::Map<_, _>>()
-        .into()
 }

@@ -7,20 +7,22 @@ use serde_json::{Value, json};
 
 use super::{health, or_dash, poll};
 use crate::{
-    client::{Client, PAGE_ITEMS},
     context::Context,
     failure::{Exit, Result},
     human,
+    input::parse,
     output::table,
-    traffic, views,
+    traffic,
 };
 use swell_api::{
     build::BuildView,
     condition::ConditionView,
     fleet::{DeploymentView, EnvironmentView},
-    overview::OverviewView,
+    overview::{OverviewQuery, OverviewView},
     rollout::RolloutView,
+    rollout_requests::RolloutFilter,
 };
+use swell_client::{Answer, Client, PAGE_ITEMS, api};
 use swell_model::{
     condition::ConditionKind,
     ids::ReleaseId,
@@ -110,7 +112,8 @@ async fn watched(
                     overview.text(context)
                 ))?,
             }
-            (shown, shown_at) = (Some(state), tokio::time::Instant::now());
+            shown = Some(state);
+            shown_at = tokio::time::Instant::now();
         }
         tokio::time::sleep(context.pace.retry_every * 2).await;
     }
@@ -144,31 +147,37 @@ impl Overview {
     /// Fetches the overview. This takes one request, unless there are more open rollouts or
     /// environments than fit in the server's response.
     pub async fn read(client: &Client, filter: Filter<'_>) -> Result<Self> {
-        let mut query = vec![("limit", PAGE_ITEMS.to_string())];
+        let mut query = OverviewQuery { limit: Some(PAGE_ITEMS), ..Default::default() };
         let mut nothing =
             "nothing is deployed; run `swell deploy PIPELINE --env ENVIRONMENT`".to_owned();
         match filter {
             Filter::All => {}
-            Filter::Pipeline(name) => query.push(("pipeline", name.to_owned())),
+            Filter::Pipeline(name) => query.pipeline = Some(parse(name)?),
             Filter::Search(text) => {
-                query.push(("search", text.to_owned()));
+                query.search = Some(text.to_owned());
                 nothing = format!("no deployed pipeline has `{text}` in its name");
             }
         }
-        let mut answer = client.get(&["v1", "overview"], &query).await?;
-        let mut view: OverviewView = views::read(&answer)?;
+        let Answer { mut view, value: mut answer } = client.send(api::get_overview(&query)).await?;
 
         let mut rollouts = items(&mut answer["rollouts"]);
         if view.rollout_count > rollouts.len() {
-            rollouts.extend(other_rollouts(client, &view).await?);
-            view.rollouts = views::read_all(&rollouts)?;
+            for other in other_rollouts(client, &view).await? {
+                rollouts.push(other.value);
+                view.rollouts.push(other.view);
+            }
         }
-        let mut frozen = items(&mut answer["environments"]);
-        if frozen.len() >= PAGE_ITEMS {
-            frozen = client.list_all(&["v1", "environments"], &[]).await?;
-            view.environments = views::read_all(&frozen)?;
+        let mut environments = items(&mut answer["environments"]);
+        if environments.len() >= PAGE_ITEMS {
+            (view.environments, environments) =
+                Answer::unzip(client.list_all(api::list_environments()).await?);
         }
-        frozen.retain(|environment| environment["frozen"].is_object());
+        let mut frozen = Vec::new();
+        for (environment, value) in view.environments.iter().zip(environments) {
+            if environment.frozen.is_some() {
+                frozen.push(value);
+            }
+        }
 
         let typed = view
             .pipelines
@@ -258,7 +267,8 @@ impl Overview {
             return false;
         }
 
-        match item.kind {
+        let Some(kind) = item.kind.known() else { return false };
+        match kind {
             ConditionKind::FirstDeployFailed => true,
             // The row of an open rollout shows why it waits. For an ended rollout, the table does
             // not show the cause.
@@ -277,21 +287,7 @@ impl Overview {
         let row = |deployment: &DeploymentView| {
             let open = deployment.rollout.iter().chain(&deployment.next).map(|id| {
                 match by_id.get(id.as_str()) {
-                    Some(rollout) => {
-                        let is_blocked = rollout.state == RolloutState::Blocked;
-                        let waiting = rollout.waits_for.as_ref().map(|reason| match is_blocked {
-                            true => format!(": {reason}"),
-                            false => format!(", waiting for {reason}"),
-                        });
-                        let direction =
-                            if rollout.state == RolloutState::RollingBack { "from" } else { "to" };
-                        format!(
-                            "{id} {} {direction} {}{}",
-                            rollout.state,
-                            rollout.release,
-                            waiting.unwrap_or_default()
-                        )
-                    }
+                    Some(rollout) => open_rollout_text(rollout),
                     None => id.to_owned(),
                 }
             });
@@ -358,18 +354,21 @@ impl Overview {
 }
 
 /// Fetches the open rollouts of the listed pipelines that did not fit in `view`.
-async fn other_rollouts(client: &Client, view: &OverviewView) -> Result<Vec<Value>> {
-    let mut open = client.list_all(&["v1", "rollouts"], &[("state", "open".to_owned())]).await?;
+async fn other_rollouts(client: &Client, view: &OverviewView) -> Result<Vec<Answer<RolloutView>>> {
+    let filter = RolloutFilter { state: Some("open".to_owned()), ..Default::default() };
+    let mut open = client.list_all(api::list_rollouts(&filter)).await?;
     open.retain(|rollout| {
-        view.pipelines.iter().any(|listed| rollout["pipeline"] == listed.name)
-            && view.rollouts.iter().all(|listed| rollout["id"] != listed.id)
+        view.pipelines.iter().any(|listed| rollout.view.pipeline == listed.name)
+            && view.rollouts.iter().all(|listed| rollout.view.id != listed.id)
     });
     Ok(open)
 }
 
 fn condition_text(condition: &ConditionView, now_ms: u64) -> String {
     let mut out = format!("\n{}", human::one_line(&condition.summary, 200));
-    if let Some(since) = condition.since.filter(|_| condition.failure) {
+    if condition.failure
+        && let Some(since) = condition.since
+    {
         out += &format!(" (began {})", human::ago(since, now_ms));
     }
     if let Some(detail) = &condition.detail {
@@ -405,4 +404,16 @@ fn newest_quarantined(deployment: &DeploymentView) -> Option<String> {
         0 => newest.clone(),
         older => format!("{newest} and {older} older"),
     })
+}
+
+/// Describes an open rollout for the column IN PROGRESS.
+fn open_rollout_text(rollout: &RolloutView) -> String {
+    let RolloutView { id, state, release, .. } = rollout;
+    let waiting = match &rollout.waits_for {
+        Some(reason) if *state == RolloutState::Blocked => format!(": {reason}"),
+        Some(reason) => format!(", waiting for {reason}"),
+        None => String::new(),
+    };
+    let direction = if *state == RolloutState::RollingBack { "from" } else { "to" };
+    format!("{id} {state} {direction} {release}{waiting}")
 }

@@ -3,8 +3,7 @@
 use serde_json::json;
 
 use super::{
-    body,
-    change::{Change, ChangeArgs, Kind},
+    change::{self, Change, ChangeArgs, Kind},
     labels, or_dash,
     scheduling::{SchedulingArgs, cron_text},
     source_access::SourceAccessArgs,
@@ -14,14 +13,16 @@ use crate::{
     failure::{Exit, Result},
     follow::short_ref,
     human,
+    input::{parse, parse_all, parse_optional},
     output::{info, table},
-    views,
 };
 use swell_api::{
-    pipeline::{PipelineView, SourceView},
+    open::Open,
+    pipeline::{CreatePipeline, EditPipeline, PipelineView, SourceView},
     skipped_push::SkippedPushView,
 };
-use swell_model::units::Millis;
+use swell_client::{Answer, api};
+use swell_model::{pipeline::Source, units::Millis};
 
 /// Subcommands of `swell pipeline`
 #[derive(Debug, clap::Subcommand)]
@@ -38,21 +39,9 @@ pub enum PipelineCommand {
     /// Changes the settings of a pipeline
     Edit(EditArgs),
     /// Renames a pipeline that is not deployed anywhere, with its history
-    Rename {
-        /// Name of the pipeline
-        name: String,
-        /// New name of the pipeline
-        new_name: String,
-        #[command(flatten)]
-        flags: ChangeArgs,
-    },
+    Rename(change::RenameArgs),
     /// Removes a pipeline that is not deployed anywhere, with its history and artifacts
-    Rm {
-        /// Name of the pipeline
-        name: String,
-        #[command(flatten)]
-        flags: ChangeArgs,
-    },
+    Rm(change::RemoveArgs),
 }
 
 /// `swell pipeline create NAME`
@@ -133,63 +122,55 @@ pub async fn run(context: &Context, command: PipelineCommand) -> Result<Exit> {
         PipelineCommand::Ls => list(context).await,
         PipelineCommand::Show { name } => show(context, &name).await,
         PipelineCommand::Edit(args) => edit(context, args).await,
-        PipelineCommand::Rename { name, new_name, flags } => {
-            Change::rename(Kind::Pipeline, &name, &new_name).run(context, flags).await
-        }
-        PipelineCommand::Rm { name, flags } => {
-            Change::remove(Kind::Pipeline, &name).run(context, flags).await
-        }
+        PipelineCommand::Rename(args) => change::rename(context, Kind::Pipeline, args).await,
+        PipelineCommand::Rm(args) => change::remove(context, Kind::Pipeline, args).await,
     }
 }
 
 async fn create(context: &Context, args: CreateArgs) -> Result<Exit> {
-    let source = match (args.repo, args.url) {
-        (Some(name), _) => json!({ "hosted": name }),
-        (None, url) => json!({ "remote": url }),
+    let source = match args.repo {
+        Some(name) => Source::Hosted(parse(&name)?),
+        None => Source::Remote(args.url.unwrap_or_default()),
     };
-    let request = body([
-        ("name", Some(json!(args.name))),
-        ("source", Some(source)),
-        ("file", Some(json!(args.file))),
-        ("concurrency", Some(json!(args.concurrency))),
-        ("supersede", Some(json!(!args.no_supersede))),
-        ("retention_releases", args.retention.releases.map(|count| json!(count))),
-        ("retention_age", args.retention.age.map(|age| json!(age))),
-        ("retention_history", args.retention.history.map(|time| json!(time))),
-    ]);
+    let request = CreatePipeline {
+        name: parse(&args.name)?,
+        source,
+        file: args.file,
+        concurrency: args.concurrency,
+        supersede: !args.no_supersede,
+        retention_releases: args.retention.releases,
+        retention_age: args.retention.age,
+        retention_history: args.retention.history,
+    };
 
-    let value = context.client()?.post(&["v1", "pipelines"], &request).await?;
-    let pipeline: PipelineView = views::read(&value)?;
+    let Answer { view: pipeline, value } =
+        context.client()?.send(api::create_pipeline(&request)).await?;
     context.output.result(&value, || text(context, &pipeline))?;
     context.output.progress(format!("build it with `swell build {}`", pipeline.name));
     Ok(Exit::Done)
 }
 
 async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
-    let request = body([
-        (
-            "source",
-            args.repo
-                .map(|name| json!({ "hosted": name }))
-                .or(args.url.map(|url| json!({ "remote": url }))),
-        ),
-        ("login", args.access.login()?),
-        ("logout", args.access.logout.map(Into::into)),
-        ("submodule_repos", args.access.submodule_repos.map(Into::into)),
-        ("file", args.file.map(Into::into)),
-        ("concurrency", args.concurrency.map(Into::into)),
-        ("supersede", args.supersede.map(Into::into)),
-        ("scheduling", args.scheduling.request()),
-        ("retention_releases", args.retention.releases.map(|count| json!(count))),
-        ("retention_age", args.retention.age.map(|age| json!(age))),
-        ("retention_history", args.retention.history.map(|time| json!(time))),
-    ]);
+    let settings = EditPipeline {
+        source: parse_optional(args.repo)?.map(Source::Hosted).or(args.url.map(Source::Remote)),
+        login: args.access.login()?,
+        logout: args.access.logout,
+        submodule_repos: args.access.submodule_repos.as_deref().map(parse_all).transpose()?,
+        file: args.file,
+        concurrency: args.concurrency,
+        supersede: args.supersede,
+        scheduling: args.scheduling.request(),
+        retention_releases: args.retention.releases,
+        retention_age: args.retention.age,
+        retention_history: args.retention.history,
+    };
+    let request = api::edit_pipeline(&args.name, &settings);
     Change::edit(Kind::Pipeline, &args.name, request).run(context, args.flags).await
 }
 
 async fn list(context: &Context) -> Result<Exit> {
-    let items = context.client()?.list_all(&["v1", "pipelines"], &[]).await?;
-    let pipelines: Vec<PipelineView> = views::read_all(&items)?;
+    let (pipelines, items) =
+        Answer::unzip(context.client()?.list_all(api::list_pipelines()).await?);
     let row = |pipeline: PipelineView| {
         let source = source(&pipeline.source);
         [
@@ -215,16 +196,16 @@ async fn list(context: &Context) -> Result<Exit> {
 /// Runs `swell pipeline show NAME`.
 async fn show(context: &Context, name: &str) -> Result<Exit> {
     let client = context.client()?;
-    let value = client.get(&["v1", "pipelines", name], &[]).await?;
-    let pipeline: PipelineView = views::read(&value)?;
+    let Answer { view: pipeline, value } = client.send(api::get_pipeline(name)).await?;
     context.output.result(&value, || text(context, &pipeline))?;
     Ok(Exit::Done)
 }
 
-fn source(source: &SourceView) -> String {
+fn source(source: &Open<SourceView>) -> String {
     match source {
-        SourceView::Hosted(name) => format!("repo {name}"),
-        SourceView::Remote(url) => url.clone(),
+        Open::Known(SourceView::Hosted(name)) => format!("repo {name}"),
+        Open::Known(SourceView::Remote(url)) => url.clone(),
+        Open::Unknown(kind) => kind.clone(),
     }
 }
 

@@ -6,11 +6,12 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     human,
+    input::parse_optional,
     output::table,
     past_time::PastTime,
-    views,
 };
-use swell_api::placement::PlacementView;
+use swell_api::placement::PlacementQuery;
+use swell_client::{Answer, api};
 
 /// Lists the placements of one pipeline or all, by environment and then by pipeline.
 pub async fn run(context: &Context, at: PastTime, pipeline: Option<String>) -> Result<Exit> {
@@ -22,14 +23,14 @@ pub async fn run(context: &Context, at: PastTime, pipeline: Option<String>) -> R
             .hint("leave out --at to see what runs now"));
     }
 
-    let mut query = vec![("at", at.to_string())];
-    query.extend(pipeline.map(|name| ("pipeline", name)));
-    let mut items = context.client()?.list_all(&["v1", "placements"], &query).await?;
+    let query =
+        PlacementQuery { at, pipeline: parse_optional(pipeline)?, cursor: None, limit: None };
+    let mut items = context.client()?.list_all(api::list_placements(&query)).await?;
     // The server sorts by pipeline. This sort is stable, so that order is kept within each
     // environment.
-    items.sort_by(|a, b| a["environment"].as_str().cmp(&b["environment"].as_str()));
+    items.sort_by(|a, b| a.view.environment.cmp(&b.view.environment));
 
-    let placements: Vec<PlacementView> = views::read_all(&items)?;
+    let (placements, items) = Answer::unzip(items);
     context.output.progress(format!("at {shown} ({})", human::ago(at, now)));
     context.output.result(&json!({ "at": at, "items": items }), || {
         let rows = placements

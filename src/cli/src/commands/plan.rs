@@ -1,17 +1,18 @@
 //! `swell plan`: what a deploy would do. Exit code 10 if it would change something.
 
-use std::fmt::Write as _;
-
-use serde_json::json;
-
-use super::{body, choose};
+use super::choose;
 use crate::{
     context::Context,
     failure::{Exit, Result},
     follow::short_ref,
-    human, views,
+    human,
+    input::{parse, parse_optional},
 };
-use swell_api::plan::PlanView;
+use swell_api::{
+    plan::{PlanView, PlannedWaveView},
+    rollout_requests::CreatePlan,
+};
+use swell_client::Answer;
 use swell_model::rollout::Purpose;
 
 /// How many targets of a wave are listed by name.
@@ -41,15 +42,14 @@ pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
         false => Some(choose::environment(context, &client, args.env).await?),
     };
     let release = args.release.map(|text| choose::release(&args.pipeline, &text)).transpose()?;
-    let request = body([
-        ("pipeline", Some(json!(args.pipeline))),
-        ("environment", environment.map(Into::into)),
-        ("release", release.map(Into::into)),
-        ("rollback", args.rollback.then(|| true.into())),
-    ]);
+    let request = CreatePlan {
+        pipeline: parse(&args.pipeline)?,
+        environment: parse_optional(environment)?,
+        release: parse_optional(release)?,
+        rollback: args.rollback,
+    };
 
-    let value = choose::plan(&client, request).await?;
-    let plan: PlanView = views::read(&value)?;
+    let Answer { view: plan, value } = choose::plan(&client, request).await?;
     context.output.result(&value, || text(&plan))?;
     Ok(if changes_nothing(&plan) { Exit::Done } else { Exit::Changes })
 }
@@ -62,101 +62,85 @@ fn changes_nothing(plan: &PlanView) -> bool {
 
 /// The plan as text.
 fn text(plan: &PlanView) -> String {
-    let mut out = String::new();
-    // Writing to a String cannot fail.
-    let mut put =
-        |line: std::fmt::Arguments<'_>| out.write_fmt(format_args!("{line}\n")).unwrap_or_default();
-    let stable = plan.stable.as_deref().unwrap_or("nothing");
-    if changes_nothing(plan) {
-        put(format_args!(
-            "{} already runs {}: a {} restarts nothing; `swell restart` does",
-            plan.environment,
-            plan.release,
-            plan.purpose.name()
-        ));
-    } else if stable == plan.release {
-        put(format_args!(
-            "{}: a rollback ends the rollout in progress and returns its targets to {stable}",
-            plan.environment
-        ));
-    } else {
-        put(format_args!(
-            "{}: {stable} -> {} ({}, {})",
-            plan.environment,
-            plan.release,
-            plan.purpose.name(),
-            views::name(plan.settings.strategy)
-        ));
-    }
-
     let subject = plan.subject.as_ref().map(|subject| format!(": {subject}")).unwrap_or_default();
-    put(format_args!(
+    let source = format!(
         "built from {} at {}{subject}",
         short_ref(&plan.git_ref),
         human::short(&plan.commit)
-    ));
+    );
+    let mut lines = vec![headline(plan), source];
     if let Some(blocked) = &plan.blocked {
-        put(format_args!("blocked: {blocked}"));
+        lines.push(format!("blocked: {blocked}"));
     }
 
-    put(format_args!(
-        "{}, {} of them connected",
-        human::count(plan.total.into(), "target"),
-        plan.connected
-    ));
+    let targets = human::count(plan.total.into(), "target");
+    lines.push(format!("{targets}, {} of them connected", plan.connected));
     for wave in &plan.waves {
-        let named: Vec<&str> =
-            wave.targets.names.iter().take(NAMED_MAX).map(String::as_str).collect();
-        let more = wave.targets.count.saturating_sub(named.len() as u64);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        let region = wave.region.as_ref().map(|region| format!(" of {region}")).unwrap_or_default();
-        let count = human::count(wave.targets.count, "target");
-        put(format_args!("  wave {}: {count}{region}: {}{more}", wave.number, named.join(", ")));
-        for gate in &wave.gates {
-            put(format_args!("    then {gate}"));
-        }
+        lines.push(wave_line(wave));
+        lines.extend(wave.gates.iter().map(|gate| format!("    then {gate}")));
     }
-
     if !plan.checks.is_empty() {
-        put(format_args!("gates of every bake:"));
-    }
-    for check in &plan.checks {
-        put(format_args!("  {check}"));
-    }
-    for sentence in
-        [&plan.warning, &plan.not_judged, &plan.sensitivity, &plan.capacity, &plan.distribution]
-            .into_iter()
-            .flatten()
-    {
-        put(format_args!("{sentence}"));
+        lines.push("gates of every bake:".to_owned());
+        lines.extend(plan.checks.iter().map(|check| format!("  {check}")));
     }
 
-    let settings = &plan.settings;
-    put(format_args!("at most {} unavailable at once", settings.max_unavailable));
-    if settings.in_place {
-        put(format_args!(
-            "services start in place: each target is interrupted while it is changed"
+    let notes =
+        [&plan.warning, &plan.not_judged, &plan.sensitivity, &plan.capacity, &plan.distribution];
+    lines.extend(notes.into_iter().flatten().cloned());
+    lines.extend(limit_lines(plan));
+
+    if plan.purpose == Purpose::Deploy {
+        let PlanView { pipeline, environment, release, digest, .. } = plan;
+        lines.push(format!(
+            "deploy this plan: swell deploy {pipeline} --env {environment} --release {release} --if-plan {digest}"
         ));
+    }
+    lines.join("\n") + "\n"
+}
+
+fn headline(plan: &PlanView) -> String {
+    let PlanView { environment, release, purpose, .. } = plan;
+    let stable = plan.stable.as_deref().unwrap_or("nothing");
+    if changes_nothing(plan) {
+        format!(
+            "{environment} already runs {release}: a {purpose} restarts nothing; `swell restart` does"
+        )
+    } else if stable == plan.release {
+        format!(
+            "{environment}: a rollback ends the rollout in progress and returns its targets to {stable}"
+        )
+    } else {
+        format!("{environment}: {stable} -> {release} ({purpose}, {})", plan.settings.strategy)
+    }
+}
+
+fn wave_line(wave: &PlannedWaveView) -> String {
+    let named: Vec<&str> = wave.targets.names.iter().take(NAMED_MAX).map(String::as_str).collect();
+    let more = wave.targets.count.saturating_sub(named.len() as u64);
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let region = wave.region.as_ref().map(|region| format!(" of {region}")).unwrap_or_default();
+    let count = human::count(wave.targets.count, "target");
+    format!("  wave {}: {count}{region}: {}{more}", wave.number, named.join(", "))
+}
+
+/// The lines about availability and duration.
+fn limit_lines(PlanView { settings, timing, .. }: &PlanView) -> Vec<String> {
+    let mut lines = vec![format!("at most {} unavailable at once", settings.max_unavailable)];
+    if settings.in_place {
+        lines.push(
+            "services start in place: each target is interrupted while it is changed".to_owned(),
+        );
     }
     if settings.irreversible {
-        put(format_args!(
-            "irreversible: a failing gate pauses the rollout instead of rolling back"
-        ));
+        lines.push(
+            "irreversible: a failing gate pauses the rollout instead of rolling back".to_owned(),
+        );
     }
 
-    let timing = &plan.timing;
     let least = human::duration(timing.min_duration_ms);
     let back = human::duration(timing.min_rollback_ms);
-    put(format_args!("takes at least {least}; a rollback at least {back}"));
-    if plan.purpose == Purpose::Deploy {
-        let pipeline = &plan.pipeline;
-        let environment = &plan.environment;
-        put(format_args!(
-            "deploy this plan: swell deploy {pipeline} --env {environment} --release {} --if-plan {}",
-            plan.release, plan.digest
-        ));
-    }
-    out
+    lines.push(format!("takes at least {least}; a rollback at least {back}"));
+    lines
 }
 
 #[cfg(test)]
@@ -167,7 +151,7 @@ mod tests {
 
     #[test]
     fn plan_text_shows_waves_gates_limits_and_timing() {
-        let plan = json!({
+        let plan = serde_json::json!({
             "pipeline": "shop", "environment": "production", "release": "shop@12", "stable": "shop@11", "purpose": "deploy",
             "digest": "sha256:ab", "blocked": "the environment is frozen by ada: audit", "total": 6, "connected": 5,
             "git_ref": "refs/heads/main", "commit": "0123abc", "subject": "Fix the cart",
@@ -180,7 +164,7 @@ mod tests {
             "timing": { "min_duration_ms": 400_000, "min_rollback_ms": 12_000 },
         });
 
-        insta::assert_snapshot!(text(&views::read(&complete("PlanView", plan)).unwrap()), @r"
+        insta::assert_snapshot!(text(&serde_json::from_value(complete("PlanView", plan)).unwrap()), @r"
         production: shop@11 -> shop@12 (deploy, canary)
         built from main at 0123abc: Fix the cart
         blocked: the environment is frozen by ada: audit

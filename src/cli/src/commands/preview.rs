@@ -2,13 +2,12 @@
 
 use super::choose;
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
     follow::ResourceKind,
-    views,
 };
 use swell_api::traffic::PreviewView;
+use swell_client::{Answer, Client, api};
 
 /// `swell preview PIPELINE|ROLLOUT`
 #[derive(Debug, clap::Args)]
@@ -30,8 +29,8 @@ pub async fn run(context: &Context, args: PreviewArgs) -> Result<Exit> {
             running_rollout(&client, &args.id, choose::named_environment(context, args.env)).await?
         }
     };
-    let value = client.get(&["v1", "rollouts", &id, "preview"], &[]).await?;
-    let PreviewView { header, token } = views::read(&value)?;
+    let Answer { view, value } = client.send(api::get_rollout_preview(&id)).await?;
+    let PreviewView { header, token } = view;
     context.output.result(&value, || {
         format!(
             "{header}: {token}\n\nA request with this header reaches the new release until {id} ends. For example:\n  \
@@ -47,10 +46,10 @@ async fn running_rollout(
     environment: Option<String>,
 ) -> Result<String> {
     // Report a mistyped name as an unknown pipeline, not as a pipeline without a rollout.
-    client.get(&["v1", "pipelines", pipeline], &[]).await?;
+    client.send(api::get_pipeline(pipeline)).await?;
     let deployments = choose::deployments(client, Some(pipeline)).await?.into_iter();
     let mut running: Vec<(String, String)> =
-        deployments.filter_map(|(it, _)| Some((it.environment, it.rollout?))).collect();
+        deployments.filter_map(|one| Some((one.view.environment, one.view.rollout?))).collect();
     running.retain(|(name, _)| environment.as_ref().is_none_or(|wanted| wanted == name));
     match running.as_slice() {
         [(_, id)] => Ok(id.clone()),

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
 use swell_model::service_logs::LOG_RUNS_MAX;
 
 /// The newest printed line of each process, by target and run.
@@ -24,19 +22,13 @@ struct Newest {
 impl PrintedLines {
     /// Records that the log is about to be read again from an earlier time.
     pub fn rewind(&mut self) {
-        self.0
-            .values_mut()
-            .flat_map(BTreeMap::values_mut)
-            .for_each(|newest| newest.repeated = Some(newest.count));
+        for newest in self.0.values_mut().flat_map(BTreeMap::values_mut) {
+            newest.repeated = Some(newest.count);
+        }
     }
 
-    /// Records `entry` as printed. Returns false if it was already printed.
-    pub fn insert(&mut self, entry: &Value) -> bool {
-        let (Some(target), Some(run), Some(at)) =
-            (entry["target"].as_str(), entry["run"].as_u64(), entry["at"].as_u64())
-        else {
-            return true;
-        };
+    /// Records a line with the timestamp `at` as printed. Returns false if it was already printed.
+    pub fn insert(&mut self, target: &str, run: u64, at: u64) -> bool {
         let runs = self.0.entry(target.to_owned()).or_default();
         if runs.len() > LOG_RUNS_MAX {
             runs.pop_first();
@@ -65,13 +57,15 @@ mod tests {
     #[test]
     fn each_line_is_new_once_wherever_the_log_breaks() {
         let lines = [(1, 5), (1, 5), (2, 5), (1, 7), (1, 7), (1, 7), (2, 8)];
-        let lines =
-            lines.map(|(run, at)| serde_json::json!({ "target": "web-1", "run": run, "at": at }));
+
         for (first, second) in (0..8).flat_map(|first| (0..8).map(move |second| (first, second))) {
             let mut printed = PrintedLines::default();
             let mut shown = Vec::new();
             for end in [first, second, lines.len()] {
-                shown.extend((0..end).filter(|index| printed.insert(&lines[*index])));
+                shown.extend((0..end).filter(|index| {
+                    let (run, at) = lines[*index];
+                    printed.insert("web-1", run, at)
+                }));
                 printed.rewind();
             }
             assert_eq!(shown, [0, 1, 2, 3, 4, 5, 6]);

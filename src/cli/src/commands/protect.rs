@@ -1,10 +1,12 @@
 //! `swell env protect` and `swell env window`: the requirements that an environment places on
 //! releases, and its freeze windows.
 
-use serde_json::{Value, json};
-
-use crate::{client::Client, context::Context, failure::Result, human};
-use swell_api::{fleet::EnvironmentView, protection::ProtectionView};
+use crate::{context::Context, human};
+use swell_api::{
+    fleet::EnvironmentView,
+    protection::{AddWindow, ProtectionView},
+};
+use swell_client::{Request, api};
 use swell_model::units::Millis;
 
 /// Arguments of `swell env protect`.
@@ -39,15 +41,15 @@ pub struct ProtectArgs {
 
 impl ProtectArgs {
     /// The body of the request.
-    pub(super) fn request(&self) -> Value {
-        json!(ProtectionView {
+    pub(super) fn request(&self) -> ProtectionView {
+        ProtectionView {
             branches: self.branches.iter().cloned().collect(),
             from: self.from.clone(),
             healthy_for_ms: self.healthy_for.unwrap_or_default().0,
             approvals: self.approvals.unwrap_or((!self.approvers.is_empty()).into()),
             approvers: self.approvers.iter().cloned().collect(),
             operators: self.operators.iter().cloned().collect(),
-        })
+        }
     }
 }
 
@@ -80,19 +82,14 @@ pub enum WindowCommand {
     },
 }
 
-/// Carries out `command`, and returns the environment.
-pub(super) async fn change_window(client: &Client, command: WindowCommand) -> Result<Value> {
+/// The request that carries out `command`.
+pub(super) fn window_request(command: WindowCommand) -> Request<EnvironmentView> {
     match command {
         WindowCommand::Add { environment, name, from, until, time_zone } => {
-            let request =
-                json!({ "name": name, "from": from, "until": until, "time_zone": time_zone });
-            client.post(&["v1", "environments", &environment, "freeze-windows"], &request).await
+            let window = AddWindow { name, from, until, time_zone: Some(time_zone) };
+            api::add_freeze_window(&environment, &window)
         }
-        WindowCommand::Rm { environment, name } => {
-            client
-                .change(&["v1", "environments", &environment, "freeze-windows", &name], &[], None)
-                .await
-        }
+        WindowCommand::Rm { environment, name } => api::remove_freeze_window(&environment, &name),
     }
 }
 

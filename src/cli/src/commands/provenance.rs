@@ -7,7 +7,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 
 use crate::{
@@ -16,9 +15,9 @@ use crate::{
     human,
     new_file::NewFile,
     output::info,
-    views,
 };
 use swell_api::{cluster::SigningKeyView, release::ReleaseView};
+use swell_client::{Answer, api};
 use swell_model::{build::provenance::Expected, digest::Digest, repository::CommitId};
 use swell_security::{
     bundle::digest_of_file,
@@ -52,8 +51,8 @@ pub struct VerifyArgs {
 
 /// Runs `swell artifact key`.
 pub async fn key(context: &Context) -> Result<Exit> {
-    let value = context.client()?.get(&["v1", "cluster", "signing-key"], &[]).await?;
-    let SigningKeyView { public_key: pem, .. } = views::read(&value)?;
+    let Answer { view, value } = context.client()?.send(api::get_signing_key()).await?;
+    let SigningKeyView { public_key: pem, .. } = view;
     context.output.result(&value, || pem)?;
     Ok(Exit::Done)
 }
@@ -64,24 +63,17 @@ pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit>
     let beside = file.with_added_extension(EXTENSION);
     let mut archive = NewFile::create(file)?;
     let mut provenance = NewFile::create(&beside)?;
-    let ReleaseView { artifact, .. } =
-        views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
-    let size = archive
-        .receive(
-            client
-                .stream(&["v1", "artifacts", &artifact, "content"], &[], HeaderMap::new())
-                .await?,
-            "artifact",
-        )
-        .await?;
+    let ReleaseView { artifact, .. } = client.send(api::get_release(release)).await?.view;
+    let content = client.download(api::get_artifact_content(&artifact)).await?;
+    let size = archive.receive(content, "artifact").await?;
 
-    let written = match client.get(&["v1", "releases", release, "provenance"], &[]).await {
-        Err(failure) if failure.code() == "no_provenance" => {
-            context.output.progress(failure.detail());
+    let written = match client.send(api::get_provenance(release)).await {
+        Err(error) if error.code == "no_provenance" => {
+            context.output.progress(error.detail);
             None
         }
         envelope => {
-            provenance.write(format!("{}\n", envelope?).as_bytes())?;
+            provenance.write(format!("{}\n", envelope?.value).as_bytes())?;
             provenance.finish()?;
             Some(beside.display().to_string())
         }

@@ -3,16 +3,15 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use serde_json::json;
-
-use super::{body, choose, finish, hold, validate};
+use super::{choose, finish, hold, validate};
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    follow::{FollowArgs, ResourceKind},
-    views,
+    follow::FollowArgs,
+    input::parse,
 };
-use swell_api::rollout::RolloutView;
+use swell_api::rollout_requests::CreateReconfiguration;
+use swell_client::api;
 
 /// `swell reconfigure PIPELINE`
 #[derive(Debug, clap::Args)]
@@ -54,20 +53,20 @@ pub async fn run(context: &Context, args: ReconfigureArgs) -> Result<Exit> {
     let mut variables: BTreeMap<_, _> = args.unset.into_iter().map(|name| (name, None)).collect();
     variables.extend(args.set.into_iter().map(|(name, value)| (name, Some(value))));
 
-    let request = body([
-        ("pipeline", Some(json!(args.pipeline))),
-        ("environment", Some(json!(environment))),
-        ("variables", Some(json!(variables))),
-        ("file", args.file.as_deref().map(validate::read).transpose()?.map(Into::into)),
-        ("now", args.now.then(|| true.into())),
-        ("why", args.why.map(Into::into)),
-    ]);
+    let request = CreateReconfiguration {
+        pipeline: parse(&args.pipeline)?,
+        environment: parse(&environment)?,
+        variables,
+        file: args.file.as_deref().map(validate::read).transpose()?,
+        now: args.now,
+        why: args.why,
+    };
 
-    let value = client.post(&["v1", "reconfigurations"], &request).await?;
-    let RolloutView { release, .. } = views::read(&value)?;
+    let rollout = client.send(api::create_reconfiguration(&request)).await?;
+    let release = &rollout.view.release;
     context
         .output
         .progress(format!("{release} has the new settings; commit them to swell.toml, or the next build is without them"));
-    hold::mention(context, &value)?;
-    finish::started(context, &client, ResourceKind::Rollout, value, &args.follow).await
+    hold::mention(context, &rollout.view);
+    finish::started(context, &client, rollout.convert(), &args.follow).await
 }

@@ -2,16 +2,19 @@
 
 use serde_json::json;
 
-use super::change::{Change, ChangeArgs, Kind};
+use super::change::{self, Change, ChangeArgs, Kind};
 use crate::{
     context::Context,
     failure::{Exit, Result},
     follow::short_ref,
     human,
+    input::parse,
     output::{info, table},
-    views,
 };
-use swell_api::pipeline::{RefView, RepositoryView};
+use swell_api::pipeline::{
+    BranchPattern, CreateRepository, EditRepository, RefView, RepositoryView,
+};
+use swell_client::{Answer, Request, api};
 
 /// Subcommands of `swell repo`
 #[derive(Debug, clap::Subcommand)]
@@ -35,21 +38,9 @@ pub enum RepoCommand {
         flags: ChangeArgs,
     },
     /// Renames a hosted repository, and updates the pipelines that build it
-    Rename {
-        /// Name of the repository
-        name: String,
-        /// New name of the repository
-        new_name: String,
-        #[command(flatten)]
-        flags: ChangeArgs,
-    },
+    Rename(change::RenameArgs),
     /// Removes a hosted repository that no pipeline builds, with all of its commits
-    Rm {
-        /// Name of the repository
-        name: String,
-        #[command(flatten)]
-        flags: ChangeArgs,
-    },
+    Rm(change::RemoveArgs),
     /// Protects branches from force pushes and deletion; the default branch is protected from the
     /// start
     Protect(ProtectionArgs),
@@ -73,12 +64,8 @@ pub struct ProtectionArgs {
     branch: String,
 }
 
-async fn change_protection(context: &Context, verb: &str, args: ProtectionArgs) -> Result<()> {
-    let value = context
-        .client()?
-        .post(&["v1", "repositories", &args.name, verb], &json!({ "branch": args.branch }))
-        .await?;
-    let repository: RepositoryView = views::read(&value)?;
+async fn change_protection(context: &Context, request: Request<RepositoryView>) -> Result<()> {
+    let Answer { view: repository, value } = context.client()?.send(request).await?;
     context.output.result(&value, || {
         info([("repository", repository.name), ("protected", protected(&repository.protected))])
     })
@@ -90,109 +77,111 @@ fn protected(patterns: &[String]) -> String {
 
 /// Runs `swell repo`.
 pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
-    let client = context.client()?;
-    let now = context.now_ms();
     match command {
         RepoCommand::Create { name, default_branch } => {
-            let value = client
-                .post(
-                    &["v1", "repositories"],
-                    &json!({ "name": name, "default_branch": default_branch }),
-                )
-                .await?;
-            let repository: RepositoryView = views::read(&value)?;
-            let addr = client.addr();
-            let path = repository.path.clone();
-            context.output.result(&value, || {
-                info([("repository", repository.name), ("address", format!("{addr}{path}"))])
-            })?;
-
-            let url = if client.has_several_servers() {
-                explain_remote_helper(context);
-                format!("swell::{name}")
-            } else {
-                explain_git_settings(context, addr);
-                format!("{addr}{path}")
-            };
-            let push = format!("git remote add swell {url} && git push swell {default_branch}");
-            context.output.progress(format!("push to it with `{push}`"));
+            create(context, &name, &default_branch).await?
         }
         RepoCommand::Edit { name, default_branch, flags } => {
-            return Change::edit(
-                Kind::Repository,
-                &name,
-                json!({ "default_branch": default_branch }),
-            )
-            .run(context, flags)
-            .await;
+            let request = api::edit_repository(&name, &EditRepository { default_branch });
+            return Change::edit(Kind::Repository, &name, request).run(context, flags).await;
         }
-        RepoCommand::Rename { name, new_name, flags } => {
-            return Change::rename(Kind::Repository, &name, &new_name).run(context, flags).await;
+        RepoCommand::Rename(args) => return change::rename(context, Kind::Repository, args).await,
+        RepoCommand::Rm(args) => return change::remove(context, Kind::Repository, args).await,
+        RepoCommand::Protect(ProtectionArgs { name, branch }) => {
+            change_protection(context, api::protect_branch(&name, &BranchPattern { branch }))
+                .await?
         }
-        RepoCommand::Rm { name, flags } => {
-            return Change::remove(Kind::Repository, &name).run(context, flags).await;
+        RepoCommand::Unprotect(ProtectionArgs { name, branch }) => {
+            change_protection(context, api::unprotect_branch(&name, &BranchPattern { branch }))
+                .await?
         }
-        RepoCommand::Protect(args) => change_protection(context, "protect", args).await?,
-        RepoCommand::Unprotect(args) => change_protection(context, "unprotect", args).await?,
-        RepoCommand::Ls => {
-            let items = client.list_all(&["v1", "repositories"], &[]).await?;
-            let repositories: Vec<RepositoryView> = views::read_all(&items)?;
-            let row = |repository: RepositoryView| {
-                let address = format!("{}{}", client.addr(), repository.path);
-                [
-                    repository.name,
-                    repository.default_branch,
-                    address,
-                    human::ago(repository.created_at, now),
-                ]
-            };
-            let header = ["REPOSITORY", "BRANCH", "ADDRESS", "CREATED"];
-            context.output.result(&json!({ "items": items }), || {
-                table(
-                    header,
-                    repositories.into_iter().map(row),
-                    "no hosted repositories; create one with `swell repo create NAME`",
-                )
-            })?;
-        }
-        RepoCommand::Show { name } => {
-            let value = client.get(&["v1", "repositories", &name], &[]).await?;
-            let repository: RepositoryView = views::read(&value)?;
-            context.output.result(&value, || {
-                let shown = info([
-                    ("repository", repository.name),
-                    ("address", format!("{}{}", client.addr(), repository.path)),
-                    ("default branch", repository.default_branch),
-                    ("protected", protected(&repository.protected)),
-                    ("created", human::ago(repository.created_at, now)),
-                ]);
-                let row = |r: RefView| {
-                    [
-                        short_ref(&r.name).to_owned(),
-                        human::short(&r.commit).to_owned(),
-                        human::ago(r.moved_at, now),
-                        r.moved_by,
-                    ]
-                };
-
-                let more = match u64::from(repository.ref_count)
-                    .saturating_sub(repository.refs.len() as u64)
-                {
-                    0 => String::new(),
-                    more => format!("and {more} more; `git ls-remote` lists all\n"),
-                };
-                shown
-                    + "\n"
-                    + &table(
-                        ["REF", "COMMIT", "MOVED", "BY"],
-                        repository.refs.into_iter().map(row),
-                        "no branches or tags",
-                    )
-                    + &more
-            })?;
-        }
+        RepoCommand::Ls => list(context).await?,
+        RepoCommand::Show { name } => show(context, &name).await?,
     }
     Ok(Exit::Done)
+}
+
+async fn create(context: &Context, name: &str, default_branch: &str) -> Result<()> {
+    let client = context.client()?;
+    let request =
+        CreateRepository { name: parse(name)?, default_branch: default_branch.to_owned() };
+    let Answer { view: repository, value } = client.send(api::create_repository(&request)).await?;
+    let addr = client.addr();
+    let path = repository.path.clone();
+    context.output.result(&value, || {
+        info([("repository", repository.name), ("address", format!("{addr}{path}"))])
+    })?;
+
+    let url = if client.has_several_servers() {
+        explain_remote_helper(context);
+        format!("swell::{name}")
+    } else {
+        explain_git_settings(context, addr);
+        format!("{addr}{path}")
+    };
+    let push = format!("git remote add swell {url} && git push swell {default_branch}");
+    context.output.progress(format!("push to it with `{push}`"));
+    Ok(())
+}
+
+async fn list(context: &Context) -> Result<()> {
+    let client = context.client()?;
+    let now = context.now_ms();
+    let (repositories, items) = Answer::unzip(client.list_all(api::list_repositories()).await?);
+    let row = |repository: RepositoryView| {
+        let address = format!("{}{}", client.addr(), repository.path);
+        [
+            repository.name,
+            repository.default_branch,
+            address,
+            human::ago(repository.created_at, now),
+        ]
+    };
+    let header = ["REPOSITORY", "BRANCH", "ADDRESS", "CREATED"];
+    context.output.result(&json!({ "items": items }), || {
+        table(
+            header,
+            repositories.into_iter().map(row),
+            "no hosted repositories; create one with `swell repo create NAME`",
+        )
+    })
+}
+
+async fn show(context: &Context, name: &str) -> Result<()> {
+    let client = context.client()?;
+    let now = context.now_ms();
+    let Answer { view: repository, value } = client.send(api::get_repository(name)).await?;
+    context.output.result(&value, || {
+        let shown = info([
+            ("repository", repository.name),
+            ("address", format!("{}{}", client.addr(), repository.path)),
+            ("default branch", repository.default_branch),
+            ("protected", protected(&repository.protected)),
+            ("created", human::ago(repository.created_at, now)),
+        ]);
+        let row = |r: RefView| {
+            [
+                short_ref(&r.name).to_owned(),
+                human::short(&r.commit).to_owned(),
+                human::ago(r.moved_at, now),
+                r.moved_by,
+            ]
+        };
+
+        let more =
+            match u64::from(repository.ref_count).saturating_sub(repository.refs.len() as u64) {
+                0 => String::new(),
+                more => format!("and {more} more; `git ls-remote` lists all\n"),
+            };
+        shown
+            + "\n"
+            + &table(
+                ["REF", "COMMIT", "MOVED", "BY"],
+                repository.refs.into_iter().map(row),
+                "no branches or tags",
+            )
+            + &more
+    })
 }
 
 /// Says how git can use whichever server answers.

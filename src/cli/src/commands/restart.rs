@@ -3,18 +3,19 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{body, choose, health, poll};
+use super::{choose, health, poll};
 use crate::{
-    client::Client,
     context::Context,
-    failure::{Exit, Failure, Result},
+    failure::{Exit, Failure, Result, unknown_state},
     follow::FollowArgs,
-    views,
+    input::{parse, parse_optional},
 };
-use swell_api::{fleet::DeploymentView, health::RestartView};
+use swell_api::{
+    fleet::DeploymentView, health::RestartView, open::Open, rollout_requests::CreateRestart,
+};
+use swell_client::{Answer, Client, api};
 use swell_model::{rollout::RestartState, units::Millis};
 
 /// `swell restart PIPELINE`
@@ -40,28 +41,32 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
     let client = context.client()?;
     let pipeline = &args.pipeline;
     let environment = choose::named_environment(context, args.env);
-    let request = body([
-        ("pipeline", Some(json!(pipeline))),
-        ("environment", environment.map(Into::into)),
-        ("target", args.target.map(Into::into)),
-        ("why", args.why.map(Into::into)),
-    ]);
+    let request = CreateRestart {
+        pipeline: parse(pipeline)?,
+        environment: parse_optional(environment)?,
+        target: parse_optional(args.target)?,
+        why: args.why,
+    };
 
-    let mut value = client.post(&["v1", "restarts"], &request).await?;
+    let mut answer = client.send(api::create_restart(&request)).await?;
     if !args.follow.detach {
         tokio::select! {
-            ended = follow(context, &client, &mut value) => ended?,
+            ended = follow(context, &client, &mut answer) => ended?,
             () = sleep(args.follow.timeout.map_or(Duration::MAX, Millis::as_duration)) => {}
             () = context.interrupt.pressed() => {}
         }
     }
 
-    let deployment: DeploymentView = views::read(&value)?;
+    let Answer { view: deployment, value } = answer;
     let restart = restart_of(&deployment)?;
+    let state = match &restart.state {
+        Open::Known(state) => *state,
+        Open::Unknown(state) => return Err(unknown_state("the restart", state)),
+    };
     context.output.result(&value, || {
         format!("{pipeline} in {}: {}\n", deployment.environment, restart.summary)
     })?;
-    Ok(match restart.state {
+    Ok(match state {
         RestartState::Restarted => Exit::Done,
         RestartState::Restarting => {
             context.output.progress("the restart continues. Follow it: swell status --watch");
@@ -89,9 +94,13 @@ fn superseded() -> Failure {
     .hint("`swell events` says how it ended")
 }
 
-/// Polls the deployment in `value`, and keeps `value` up to date until the restart has ended.
-async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result<()> {
-    let first: DeploymentView = views::read(value)?;
+/// Polls the deployment in `answer`, and keeps `answer` up to date until the restart has ended.
+async fn follow(
+    context: &Context,
+    client: &Client,
+    answer: &mut Answer<DeploymentView>,
+) -> Result<()> {
+    let first = answer.view.clone();
     let mut restart = restart_of(&first)?;
     let mut shown = None;
     while restart.state == RestartState::Restarting {
@@ -104,14 +113,14 @@ async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result
                 .await;
         let deployments =
             answered.map_err(|failure| failure.after_change("the restart has begun"))?;
-        let (deployment, newer) = deployments
+        *answer = deployments
             .into_iter()
-            .find(|(one, _)| {
+            .find(|Answer { view: one, .. }| {
                 one.restart.as_ref().is_some_and(|its| its.number == restart.number)
                     && one.environment == first.environment
             })
             .ok_or_else(superseded)?;
-        (restart, *value) = (restart_of(&deployment)?, newer);
+        restart = restart_of(&answer.view)?;
     }
     Ok(())
 }

@@ -1,16 +1,15 @@
 //! `swell rollback`: returns an environment to an earlier release, and names that release before it
 //! starts.
 
-use serde_json::json;
-
-use super::{body, choose, finish};
+use super::{choose, finish};
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    follow::{FollowArgs, ResourceKind},
-    views,
+    follow::FollowArgs,
+    input::{parse, parse_optional},
 };
-use swell_api::plan::PlanView;
+use swell_api::rollout_requests::{CreatePlan, CreateRollback};
+use swell_client::api;
 
 /// `swell rollback PIPELINE`
 #[derive(Debug, clap::Args)]
@@ -36,14 +35,14 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
     let pipeline = args.pipeline.as_str();
     let environment = choose::named_environment(context, args.env);
     let to = args.to.map(|text| choose::release(pipeline, &text)).transpose()?;
-    let wanted = body([
-        ("pipeline", Some(json!(pipeline))),
-        ("environment", environment.map(Into::into)),
-        ("release", to.map(Into::into)),
-        ("rollback", Some(true.into())),
-    ]);
+    let wanted = CreatePlan {
+        pipeline: parse(pipeline)?,
+        environment: parse_optional(environment)?,
+        release: parse_optional(to)?,
+        rollback: true,
+    };
 
-    let plan: PlanView = views::read(&choose::plan(&client, wanted).await?)?;
+    let plan = choose::plan(&client, wanted).await?.view;
     let environment = &plan.environment;
     // During a deploy, the rollback returns to the stable release. In that case, do not say that it
     // leaves the stable release.
@@ -59,15 +58,15 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
     }
     context.output.progress(format!("rolling back {environment}{from} to {}", plan.release));
 
-    let request = body([
-        ("pipeline", Some(json!(pipeline))),
-        ("environment", Some(json!(environment))),
-        ("to", Some(json!(plan.release))),
-        ("why", args.why.map(Into::into)),
-    ]);
-    let rollout = client.post(&["v1", "rollbacks"], &request).await?;
+    let request = CreateRollback {
+        pipeline: parse(pipeline)?,
+        environment: Some(parse(environment)?),
+        to: Some(parse(&plan.release)?),
+        why: args.why,
+    };
+    let rollout = client.send(api::create_rollback(&request)).await?;
     context.output.progress(format!(
         "automatic deploys are on hold until you deploy from a terminal, or run `swell hold lift {pipeline} -e {environment}`"
     ));
-    finish::started(context, &client, ResourceKind::Rollout, rollout, &args.follow).await
+    finish::started(context, &client, rollout.convert(), &args.follow).await
 }

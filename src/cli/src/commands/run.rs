@@ -7,17 +7,20 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::{body, choose, task::follow_output};
+use super::{choose, task::follow_output};
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
-    views,
+    input::{parse, parse_optional},
 };
-use swell_api::task::TaskView;
+use swell_api::{
+    request::Why,
+    task::{CreateTask, TaskInput, TaskView, TerminalSize},
+};
+use swell_client::{Answer, Client, api};
 use swell_model::{
     task::{TaskState, messages::INPUT_BYTES_MAX},
     units::Millis,
@@ -61,23 +64,21 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     let client = context.client()?;
     let is_attached = !args.detach && !context.output.json;
     let has_terminal = is_attached && io::stdin().is_terminal() && io::stdout().is_terminal();
-    let size = has_terminal.then(|| {
-        terminal_size::terminal_size().map_or((24, 80), |(columns, rows)| (rows.0, columns.0))
-    });
-    let request = body([
-        ("pipeline", Some(json!(args.pipeline))),
-        ("environment", choose::named_environment(context, args.env).map(Into::into)),
-        ("command", Some(json!(args.command))),
-        ("task", args.task.map(Into::into)),
-        ("service", args.service.map(Into::into)),
-        ("target", args.target.map(Into::into)),
-        ("timeout", args.timeout.map(|timeout| json!(timeout))),
-        ("input", Some(is_attached.into())),
-        ("terminal", size.map(|(rows, columns)| json!({ "rows": rows, "columns": columns }))),
-    ]);
 
-    let mut value = client.post(&["v1", "tasks"], &request).await?;
-    let TaskView { id, release, environment, target, summary, .. } = views::read(&value)?;
+    let request = CreateTask {
+        pipeline: parse(&args.pipeline)?,
+        environment: parse_optional(choose::named_environment(context, args.env))?,
+        command: args.command,
+        task: args.task,
+        service: parse_optional(args.service)?,
+        target: parse_optional(args.target)?,
+        timeout: args.timeout,
+        input: is_attached,
+        terminal: has_terminal.then(size_of_terminal),
+    };
+
+    let Answer { view, value } = client.send(api::create_task(&request)).await?;
+    let TaskView { id, release, environment, target, summary, .. } = view;
     if args.detach {
         context.output.result(&value, || {
             format!("{id}: {summary}; follow it with `swell task logs {id}`\n")
@@ -90,15 +91,15 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     }));
     let mut output = String::new();
     tokio::select! {
-        followed = attach(context, &client, &id, (is_attached, has_terminal), &mut output) => followed?,
+        followed = attach(context, &client, &id, &request, &mut output) => followed?,
         () = context.interrupt.pressed() => {
-            client.post(&["v1", "tasks", &id, "cancel"], &json!({ "why": "interrupted" })).await?;
+            let why = Why { why: Some("interrupted".to_owned()) };
+            client.send(api::cancel_task(&id, &why)).await?;
             return Err(Failure::new(Exit::Failed, "canceled", format!("{id} is being canceled")));
         }
     }
 
-    value = client.get(&["v1", "tasks", &id], &[]).await?;
-    let task: TaskView = views::read(&value)?;
+    let Answer { view: task, mut value } = client.send(api::get_task(&id)).await?;
     value["output"] = output.into();
     context.output.result(&value, String::new)?;
     if task.state != TaskState::Succeeded {
@@ -107,24 +108,30 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     Ok(if task.state == TaskState::Succeeded { Exit::Done } else { Exit::Failed })
 }
 
+fn size_of_terminal() -> TerminalSize {
+    match terminal_size::terminal_size() {
+        Some((columns, rows)) => TerminalSize { rows: rows.0, columns: columns.0 },
+        None => TerminalSize { rows: 24, columns: 80 },
+    }
+}
+
 /// Passes input and output until the command has ended. Output that is not printed goes into
 /// `kept`.
 async fn attach(
     context: &Context,
     client: &Client,
     id: &str,
-    (is_attached, has_terminal): (bool, bool),
+    request: &CreateTask,
     kept: &mut String,
 ) -> Result<()> {
     // Leave the terminal unchanged while the command is queued, so that Ctrl-C still reaches this
     // program.
-    while views::read::<TaskView>(&client.get(&["v1", "tasks", id], &[]).await?)?.state
-        == TaskState::Queued
-    {
+    while client.send(api::get_task(id)).await?.view.state == TaskState::Queued {
         tokio::time::sleep(context.pace.events_pause).await;
     }
 
-    let _raw = has_terminal.then(RawTerminal::enter);
+    let is_attached = request.input;
+    let _raw = request.terminal.is_some().then(RawTerminal::enter);
     let output = follow_output(context, client, id, |bytes| match is_attached {
         true => context.output.bytes(&Value::Null, bytes),
         false => {
@@ -159,14 +166,9 @@ async fn send_input(context: &Context, client: &Client, id: &str) -> Infallible 
     while let Some(mut chunk) = chunks.recv().await {
         let is_last = chunk.is_empty();
         loop {
-            let request =
-                json!({ "offset": offset, "data": STANDARD.encode(&chunk), "last": is_last });
-            if let Some(next) = client
-                .post(&["v1", "tasks", id, "input"], &request)
-                .await
-                .ok()
-                .and_then(|taken| taken["next"].as_u64())
-            {
+            let input = TaskInput { offset, data: STANDARD.encode(&chunk), last: is_last };
+            if let Ok(taken) = client.send(api::send_task_input(id, &input)).await {
+                let next = taken.view.next;
                 chunk.drain(..chunk.len().min(next.saturating_sub(offset) as usize));
                 offset = next;
                 if chunk.is_empty() {

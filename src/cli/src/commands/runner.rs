@@ -2,18 +2,18 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{labels, or_dash, poll};
 use crate::{
     context::Context,
-    failure::{Exit, Result},
+    failure::{Exit, Result, unknown_state},
     human,
     output::table,
     roles::RunnerCommand,
-    views,
 };
-use swell_api::fleet::RunnerView;
+use swell_api::{fleet::RunnerView, fleet_requests::EditRunner, open::Open};
+use swell_client::{Answer, api};
 use swell_model::build::RunnerState;
 
 /// Polling interval while a runner drains. The timeouts of its builds limit the total wait.
@@ -23,21 +23,22 @@ const DRAINED_EVERY: Duration = Duration::from_secs(1);
 pub async fn run(context: &Context, command: RunnerCommand) -> Result<Exit> {
     match command {
         RunnerCommand::Ls => {
-            let items = context.client()?.list_all(&["v1", "runners"], &[]).await?;
-            let runners = views::read_all(&items)?;
+            let (runners, items) =
+                Answer::unzip(context.client()?.list_all(api::list_runners()).await?);
             context.output.result(&json!({ "items": items }), || text(runners))?;
         }
         RunnerCommand::Label { name, labels } => {
-            edit(context, &name, json!({ "labels": BTreeMap::from_iter(labels) }), false).await?
+            let labels = Some(BTreeMap::from_iter(labels));
+            edit(context, &name, EditRunner { labels, drained: None }, false).await?
         }
         RunnerCommand::Drain { name, detach } => {
-            edit(context, &name, json!({ "drained": true }), !detach).await?
+            edit(context, &name, EditRunner { labels: None, drained: Some(true) }, !detach).await?
         }
         RunnerCommand::Resume { name } => {
-            edit(context, &name, json!({ "drained": false }), false).await?
+            edit(context, &name, EditRunner { labels: None, drained: Some(false) }, false).await?
         }
         RunnerCommand::Rm { name } => {
-            context.client()?.change(&["v1", "runners", &name], &[], None).await?;
+            context.client()?.send(api::remove_runner(&name)).await?;
             context
                 .output
                 .result(&json!({ "removed": name }), || format!("removed runner {name}\n"))?;
@@ -49,13 +50,15 @@ pub async fn run(context: &Context, command: RunnerCommand) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Result<()> {
+async fn edit(context: &Context, name: &str, request: EditRunner, waits: bool) -> Result<()> {
     let client = context.client()?;
-    let path = ["v1", "runners", name];
-    let mut value = client.post(&["v1", "runners", name, "edit"], &request).await?;
+    let mut answer = client.send(api::edit_runner(name, &request)).await?;
     let mut announced = Vec::new();
     loop {
-        let runner: RunnerView = views::read(&value)?;
+        let Answer { view: runner, value } = answer;
+        if waits && let Open::Unknown(state) = &runner.state {
+            return Err(unknown_state(name, state));
+        }
         if !waits || runner.state != RunnerState::Draining {
             return context.output.result(&value, || text(vec![runner]));
         }
@@ -67,8 +70,8 @@ async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Res
             announced = runner.builds;
         }
         tokio::time::sleep(DRAINED_EVERY).await;
-        let answered = poll::answer(context, || client.get(&path, &[])).await;
-        value = answered
+        let answered = poll::answer(context, || client.send(api::get_runner(name))).await;
+        answer = answered
             .map_err(|failure| failure.after_change(&format!("{name} takes no further builds")))?;
     }
 }
@@ -79,7 +82,7 @@ fn text(runners: Vec<RunnerView>) -> String {
         let builds = or_dash(Some(runner.builds.join(",")));
         [
             runner.name,
-            views::name(runner.state),
+            runner.state.to_string(),
             cpus.to_string(),
             human::bytes(runner.memory_bytes),
             labels(&runner.labels),

@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
-use super::body;
 use crate::{context::Context, flag_values::key_value, human};
-use swell_api::scheduling::SchedulingView;
+use swell_api::scheduling::{CronView, EditScheduling, SchedulingView};
 
 /// The priority, runners and schedule of builds. Omitted flags leave their settings unchanged.
 #[derive(Debug, clap::Args)]
@@ -37,15 +34,23 @@ pub struct SchedulingArgs {
 
 impl SchedulingArgs {
     /// The scheduling part of the request body. `None` if none of these flags was given.
-    pub fn request(self) -> Option<Value> {
-        let cron = |expression: String| json!({ "expression": expression, "time_zone": self.cron_zone, "git_ref": self.cron_ref });
-        let request = body([
-            ("hotfix", self.hotfix.map(Into::into)),
-            ("background", self.background.map(Into::into)),
-            ("runner_labels", self.runner_labels.map(|labels| json!(BTreeMap::from_iter(labels)))),
-            ("cron", self.cron.map(cron)),
-        ]);
-        (request != json!({})).then_some(request)
+    pub fn request(self) -> Option<EditScheduling> {
+        let is_given = self.hotfix.is_some()
+            || self.background.is_some()
+            || self.runner_labels.is_some()
+            || self.cron.is_some();
+        if !is_given {
+            return None;
+        }
+
+        let cron =
+            |expression| CronView { expression, time_zone: self.cron_zone, git_ref: self.cron_ref };
+        Some(EditScheduling {
+            hotfix: self.hotfix,
+            background: self.background,
+            runner_labels: self.runner_labels.map(BTreeMap::from_iter),
+            cron: self.cron.map(cron),
+        })
     }
 }
 

@@ -13,15 +13,19 @@ use serde_json::{Value, json};
 
 use super::{LIST_MAX, first_items};
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result, file_error},
-    follow::{FollowArgs, FollowedResource, ResourceKind, follow},
+    follow::{FollowArgs, FollowedResource, follow},
     human,
+    input::{parse, parse_all, parse_optional},
     output::table,
-    views,
 };
-use swell_api::{rollout::RotationView, secret::SecretView};
+use swell_api::{
+    rollout::RotationView,
+    rollout_requests::CreateRotation,
+    secret::{RemoveSecret, RevealSecret, RevokeSecretVersion, SecretScope, SecretView, SetSecret},
+};
+use swell_client::{Answer, Client, api};
 use swell_model::secret::{Scope, VALUE_BYTES_MAX};
 
 /// Subcommands of `swell secret`
@@ -146,39 +150,23 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
     let client = context.client()?;
     let output = &context.output;
     match command {
-        SecretCommand::Set {
-            value,
-            scope: ScopeArgs { pipelines, builds, services, webhooks, hosts, branches },
-        } => {
-            let services = services || value.env.is_some();
-            let has_use = builds || services || webhooks || !hosts.is_empty();
-            if !pipelines.is_empty() && !has_use {
-                let failure =
-                    Failure::usage("--pipeline does not say what the secret may be used for");
-                return Err(failure.hint("add --builds, --services, --webhooks or --host"));
-            }
-            let scope = json!({
-                "pipelines": pipelines, "builds": builds, "services": services, "webhooks": webhooks,
-                "hosts": hosts, "branches": branches,
-            });
-            let answer = set(&client, &value, (!pipelines.is_empty()).then_some(scope)).await?;
+        SecretCommand::Set { value, scope } => {
+            let answer = set(&client, &value, requested_scope(&value, scope)?).await?;
             show(context, &answer, |secret| overview(context, std::slice::from_ref(secret)))?;
         }
         SecretCommand::Ls { limit } => {
-            let items = first_items(context, &client, &["v1", "secrets"], &[], limit).await?;
-            let secrets: Vec<SecretView> = views::read_all(&items)?;
+            let (secrets, items) =
+                Answer::unzip(first_items(context, &client, api::list_secrets(), limit).await?);
             output.result(&json!({ "items": items }), || overview(context, &secrets))?;
         }
         SecretCommand::Reveal { name, number, env, why } => {
-            let request = json!({ "version": number, "environment": env, "why": why });
-            let answer = client.post(&["v1", "secrets", &name, "reveal"], &request).await?;
-            let bytes = STANDARD
-                .decode(views::read::<String>(&answer["value_base64"])?)
-                .map_err(io::Error::other)?;
-            output.bytes(&answer, &bytes)?;
+            let request = RevealSecret { version: number, environment: parse_optional(env)?, why };
+            let answer = client.send(api::reveal_secret(&name, &request)).await?;
+            let bytes = STANDARD.decode(&answer.view.value_base64).map_err(io::Error::other)?;
+            output.bytes(&answer.value, &bytes)?;
         }
         SecretCommand::History { name } => {
-            show(context, &client.get(&["v1", "secrets", &name], &[]).await?, |secret| {
+            show(context, &client.send(api::get_secret(&name)).await?, |secret| {
                 history(context, secret)
             })?;
             output.progress(format!("`swell audit --subject secret/{name}` lists who read it"));
@@ -188,10 +176,10 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
         }
         SecretCommand::Revoke { name, number, why } => {
             let answer = client
-                .post(
-                    &["v1", "secrets", &name, "revoke"],
-                    &json!({ "version": number, "why": why }),
-                )
+                .send(api::revoke_secret_version(
+                    &name,
+                    &RevokeSecretVersion { version: number, why },
+                ))
                 .await?;
             show(context, &answer, |secret| history(context, secret))?;
         }
@@ -203,12 +191,8 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
                 return Err(Failure::usage(format!("this destroys every version of {what}"))
                     .hint("confirm it with --yes"));
             }
-            let query: Vec<_> = env
-                .map(|env| ("environment", env))
-                .into_iter()
-                .chain([("force", force.to_string())])
-                .collect();
-            client.change(&["v1", "secrets", &name], &query, None).await?;
+            let query = RemoveSecret { environment: parse_optional(env)?, force: Some(force) };
+            client.send(api::remove_secret(&name, &query)).await?;
             output.result(&json!({ "name": name, "removed": true }), || {
                 format!("removed {what}\n")
             })?;
@@ -217,14 +201,41 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn set(client: &Client, args: &ValueArgs, scope: Option<Value>) -> Result<Value> {
+/// The uses that the flags allow. `None` leaves the secret's uses unchanged.
+fn requested_scope(value: &ValueArgs, args: ScopeArgs) -> Result<Option<SecretScope>> {
+    let ScopeArgs { pipelines, builds, services, webhooks, hosts, branches } = args;
+    if pipelines.is_empty() {
+        return Ok(None);
+    }
+
+    let services = services || value.env.is_some();
+    let has_use = builds || services || webhooks || !hosts.is_empty();
+    if !has_use {
+        let failure = Failure::usage("--pipeline does not say what the secret may be used for");
+        return Err(failure.hint("add --builds, --services, --webhooks or --host"));
+    }
+    let pipelines = parse_all(&pipelines)?;
+    Ok(Some(SecretScope { pipelines, branches, builds, services, webhooks, hosts }))
+}
+
+async fn set(
+    client: &Client,
+    args: &ValueArgs,
+    scope: Option<SecretScope>,
+) -> Result<Answer<SecretView>> {
     let is_given = !args.keep_value && args.vault.is_none();
     let value =
         if is_given { Some(STANDARD.encode(read_value(args.file.as_deref())?)) } else { None };
-    let request = json!({
-        "name": args.name, "environment": args.env, "value_base64": value, "vault": args.vault, "scope": scope, "why": args.why,
-    });
-    client.post(&["v1", "secrets"], &request).await
+    let request = SetSecret {
+        name: parse(&args.name)?,
+        environment: parse_optional(args.env.as_ref())?,
+        value: None,
+        value_base64: value,
+        vault: args.vault.clone(),
+        scope,
+        why: args.why.clone(),
+    };
+    Ok(client.send(api::set_secret(&request)).await?)
 }
 
 fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
@@ -255,7 +266,10 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
 /// as a key, keeps its line endings.
 fn without_line_ending(bytes: &[u8]) -> &[u8] {
     let mut lines = std::str::from_utf8(bytes).unwrap_or_default().lines();
-    lines.next().filter(|_| lines.next().is_none()).map_or(bytes, str::as_bytes)
+    match (lines.next(), lines.next()) {
+        (Some(only), None) => only.as_bytes(),
+        _ => bytes,
+    }
 }
 
 /// Rolls the new value out to one deployment at a time. Stops at the first failure, because the
@@ -267,65 +281,51 @@ async fn rotate(
     following: &FollowArgs,
 ) -> Result<Exit> {
     // A mistyped name or a forgotten environment must not create a new value that nothing uses.
-    let mut answer = client.get(&["v1", "secrets", &args.name], &[]).await?;
-    let before: SecretView = views::read(&answer)?;
-    if !args.keep_value
-        && args.env.is_none()
-        && before.entries.iter().all(|entry| entry.environment.is_some())
-    {
-        return Err(Failure::usage(format!(
-            "secret {} has a value for each environment",
-            args.name
-        ))
-        .hint("name one with --env"));
-    }
-
-    let expected = to_rotate(&before, args, !args.keep_value);
-    if following.detach && expected.len() > 1 {
-        let detail = format!("--detach cannot roll out one after the other: {}", listed(&expected));
-        return Err(Failure::usage(detail).hint("leave out --detach; nothing was changed"));
-    }
+    let mut answer = client.send(api::get_secret(&args.name)).await?;
+    check_rotation(&answer.view, args, following)?;
     if !args.keep_value {
         answer = set(client, args, None).await?;
     }
 
-    let secret: SecretView = views::read(&answer)?;
     let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
-    let mut remaining = to_rotate(&secret, args, false);
+    let mut remaining = to_rotate(&answer.view, args, false);
     let mut rollouts = Vec::<Value>::new();
     let mut text = String::new();
     let ended: Result<Exit> = async {
         let mut outcome = Exit::Done;
         while let Some((pipeline, environment)) = remaining.first().copied() {
-            let request = json!({
-                "pipeline": pipeline, "environment": environment, "secret": args.name, "why": why
-            });
-            let mut rotation = client.post(&["v1", "rotations"], &request).await?;
+            let request = CreateRotation {
+                pipeline: parse(pipeline)?,
+                environment: parse(environment)?,
+                secret: parse(&args.name)?,
+                why: Some(why.clone()),
+            };
+            let mut rotation = client.send(api::create_rotation(&request)).await?;
             remaining.pop_first();
-            if let Some(event) = awaited_event(&views::read(&rotation)?) {
+            if let Some(event) = awaited_event(&rotation.view) {
                 text += &format!("{pipeline} in {environment} gets the new version when {event}\n");
                 // The old version is still in use, so a script must not go on to revoke it.
                 outcome = if following.detach { Exit::Done } else { Exit::TimedOut };
                 continue;
             }
 
-            let mut rollout = rotation["rollout"].take();
-            if rollout.is_null() {
-                continue;
-            }
+            let Some(view) = rotation.view.rollout else { continue };
+            let mut rollout = Answer {
+                view: FollowedResource::from(view),
+                value: rotation.value["rollout"].take(),
+            };
             let mut exit = Exit::Done;
             if !following.detach {
-                let kind = ResourceKind::Rollout;
-                let followed =
-                    follow(context, client, kind, rollout, following.timeout, false).await?;
-                (rollout, exit) = (followed.value, followed.exit);
+                let followed = follow(context, client, rollout, following.timeout, false).await?;
+                rollout = Answer { view: followed.resource, value: followed.value };
+                exit = followed.exit;
             } else if !remaining.is_empty() {
                 // `--detach` can start only one rollout, but another deployment has begun to use
                 // the secret since the first check.
                 exit = Exit::Failed;
             }
-            text += &(FollowedResource::read(ResourceKind::Rollout, &rollout)?.sentence() + "\n");
-            rollouts.push(rollout);
+            text += &(rollout.view.sentence() + "\n");
+            rollouts.push(rollout.value);
             if exit != Exit::Done {
                 context
                     .output
@@ -338,16 +338,7 @@ async fn rotate(
     .await;
 
     if !remaining.is_empty() {
-        // Suggest the command with `--env`. Without it, the command would also roll out
-        // environment-specific values.
-        let command = |&(_, environment): &(&str, &str)| {
-            format!("`swell secret rotate {} --env {environment} --keep-value`", args.name)
-        };
-        let commands =
-            Vec::from_iter(remaining.iter().map(command).collect::<BTreeSet<_>>()).join(", ");
-        context
-            .output
-            .warn(format!("still to be rolled out: {}; go on with {commands}", listed(&remaining)));
+        warn_of_remaining(context, args, &remaining);
     }
 
     let remaining: Value = remaining
@@ -361,10 +352,44 @@ async fn rotate(
         text
     };
     context.output.result(
-        &json!({ "secret": answer, "rollouts": rollouts, "remaining": remaining }),
+        &json!({ "secret": answer.value, "rollouts": rollouts, "remaining": remaining }),
         || text,
     )?;
     Ok(exit)
+}
+
+fn warn_of_remaining(context: &Context, args: &ValueArgs, remaining: &BTreeSet<(&str, &str)>) {
+    // Suggest the command with `--env`. Without it, the command would also roll out
+    // environment-specific values.
+    let command = |&(_, environment): &(&str, &str)| {
+        format!("`swell secret rotate {} --env {environment} --keep-value`", args.name)
+    };
+    let commands =
+        Vec::from_iter(remaining.iter().map(command).collect::<BTreeSet<_>>()).join(", ");
+    context
+        .output
+        .warn(format!("still to be rolled out: {}; go on with {commands}", listed(remaining)));
+}
+
+/// Refuses a rotation that cannot be carried out, before anything is changed.
+fn check_rotation(before: &SecretView, args: &ValueArgs, following: &FollowArgs) -> Result<()> {
+    if !args.keep_value
+        && args.env.is_none()
+        && before.entries.iter().all(|entry| entry.environment.is_some())
+    {
+        return Err(Failure::usage(format!(
+            "secret {} has a value for each environment",
+            args.name
+        ))
+        .hint("name one with --env"));
+    }
+
+    let expected = to_rotate(before, args, !args.keep_value);
+    if following.detach && expected.len() > 1 {
+        let detail = format!("--detach cannot roll out one after the other: {}", listed(&expected));
+        return Err(Failure::usage(detail).hint("leave out --detach; nothing was changed"));
+    }
+    Ok(())
 }
 
 /// What must happen before a rotation can start. None if nothing is in its way.
@@ -422,11 +447,15 @@ fn how_to_roll_out(secret: &SecretView) -> String {
     )
 }
 
-fn show(context: &Context, answer: &Value, text: impl FnOnce(&SecretView) -> String) -> Result<()> {
-    let secret: SecretView = views::read(answer)?;
-    context.output.result(answer, || text(&secret))?;
-    if !outdated(&secret).is_empty() {
-        context.output.progress(how_to_roll_out(&secret));
+fn show(
+    context: &Context,
+    answer: &Answer<SecretView>,
+    text: impl FnOnce(&SecretView) -> String,
+) -> Result<()> {
+    let secret = &answer.view;
+    context.output.result(&answer.value, || text(secret))?;
+    if !outdated(secret).is_empty() {
+        context.output.progress(how_to_roll_out(secret));
     }
     Ok(())
 }

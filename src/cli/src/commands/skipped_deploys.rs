@@ -2,8 +2,9 @@
 //! is in the events of their release.
 
 use super::choose;
-use crate::{client::Client, failure::Result, human, views};
-use swell_api::{event::EventView, fleet::DeploymentView, release::ReleaseView};
+use crate::{failure::Result, human};
+use swell_api::{event::EventQuery, fleet::DeploymentView, release::ReleaseView};
+use swell_client::{Answer, Client, api};
 use swell_model::event::EventKind;
 
 /// How many events of a release are read.
@@ -18,10 +19,13 @@ pub async fn text(client: &Client, release: Option<&str>) -> String {
 }
 
 async fn lines(client: &Client, release: &str) -> Result<String> {
-    let mut query = vec![("subject", format!("release/{release}"))];
-    query.extend(build_start(client, release).await?.map(|seq| ("after", seq)));
-    let found = client.list(&["v1", "events"], &query, EVENTS_MAX).await?;
-    let mut skipped: Vec<EventView> = views::read_all(&found)?;
+    let query = EventQuery {
+        subject: Some(format!("release/{release}")),
+        after: build_start(client, release).await?,
+        ..Default::default()
+    };
+    let found = client.list(api::list_events(&query), EVENTS_MAX).await?;
+    let (mut skipped, _) = Answer::unzip(found);
     let kind = EventKind::ReleaseDeploySkipped.to_string();
     skipped.retain(|event| event.kind == kind);
 
@@ -37,10 +41,7 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
         let is_concerned = |deployment: &DeploymentView| {
             environment.is_none_or(|name| *name == deployment.environment)
         };
-        if deployments
-            .iter()
-            .any(|(deployment, _)| is_concerned(deployment) && has_had(deployment, release))
-        {
+        if deployments.iter().any(|one| is_concerned(&one.view) && has_had(&one.view, release)) {
             continue;
         }
         let place = environment.map(|name| format!(" to {name}")).unwrap_or_default();
@@ -54,10 +55,10 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
 /// events. The event archive knows which segments mention a build, but has to search every segment
 /// for a release.
 async fn build_start(client: &Client, release: &str) -> Result<Option<String>> {
-    let ReleaseView { build, .. } =
-        views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
-    let first = client.list(&["v1", "events"], &[("subject", format!("build/{build}"))], 1).await?;
-    Ok(views::read_all::<EventView>(&first)?.pop().map(|event| event.seq))
+    let ReleaseView { build, .. } = client.send(api::get_release(release)).await?.view;
+    let query = EventQuery { subject: Some(format!("build/{build}")), ..Default::default() };
+    let first = client.list(api::list_events(&query), 1).await?.pop();
+    Ok(first.map(|event| event.view.seq))
 }
 
 /// Whether `release` runs in `deployment`, or a rollout has tried to deploy it there.

@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
-
-use crate::failure::{Failure, Result, file_error};
+use crate::{
+    failure::{Failure, Result, file_error},
+    input::parse,
+};
+use swell_model::pipeline::GitLogin;
 
 /// Access of a pipeline to private repositories.
 #[derive(Debug, clap::Args)]
@@ -33,13 +35,16 @@ pub struct SourceAccessArgs {
 
 impl SourceAccessArgs {
     /// The login to add, as the API takes it.
-    pub fn login(&self) -> Result<Option<Value>> {
+    pub fn login(&self) -> Result<Option<GitLogin>> {
         let Some(address) = &self.login else { return Ok(None) };
         let host_keys =
             self.host_keys.as_deref().map(read_host_keys).transpose()?.unwrap_or_default();
-        Ok(Some(
-            json!({ "address": address, "secret": self.login_secret, "user": self.login_user, "host_keys": host_keys }),
-        ))
+        Ok(Some(GitLogin {
+            address: address.clone(),
+            secret: parse(self.login_secret.as_deref().unwrap_or_default())?,
+            user: self.login_user.clone(),
+            host_keys,
+        }))
     }
 }
 

@@ -1,6 +1,6 @@
 //! `swell status`: what runs where, or one resource; with `--watch`, until it ends.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     distribution,
@@ -16,14 +16,16 @@ use crate::{
     once::Once,
     output::info,
     past_time::PastTime,
-    traffic, views,
+    traffic,
 };
 use swell_api::{
+    build::AttemptView,
     cache::CacheView,
     egress::{EgressEntryView, EgressView},
     pipeline::PipelineView,
-    release::ReleaseView,
+    rollout::RolloutView,
 };
+use swell_client::{Answer, api};
 use swell_model::{
     build::cache::CacheResult, ids::ReleaseId, rollout::RolloutState, units::Millis,
 };
@@ -66,22 +68,21 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         if id.parse::<ReleaseId>().is_ok() {
             return release(context, &id).await;
         }
-        let pipeline = client.get(&["v1", "pipelines", &id], &[]).await?;
+        let pipeline = client.send(api::get_pipeline(&id)).await?;
         let mut overview = Overview::read(&client, Filter::Pipeline(&id)).await?;
-        let PipelineView { skipped_pushes: skipped, newest_release, failure, .. } =
-            views::read(&pipeline)?;
+        let PipelineView { skipped_pushes: skipped, newest_release, failure, .. } = pipeline.view;
         let failing = failure.map(|why| format!("\nfailing: {why}\n")).unwrap_or_default();
         let not_deployed = skipped_deploys::text(&client, newest_release.as_deref()).await;
-        overview.json["pipeline"] = pipeline;
+        overview.json["pipeline"] = pipeline.value;
         context.output.result(&overview.json, || {
             overview.text(context) + &failing + &not_deployed + &skipped_pushes(context, &skipped)
         })?;
         return Ok(Exit::Done);
     };
 
-    let mut first = client.get(&["v1", kind.collection(), &id], &[]).await?;
+    let first = kind.fetch(&client, &id).await?;
     if args.watch {
-        let followed = follow(context, &client, kind, first, args.timeout, true).await?;
+        let followed = follow(context, &client, first, args.timeout, true).await?;
         let result = json!({ "exit": followed.exit.code(), kind.name(): followed.value });
         if context.output.json {
             context.output.json_line("result", result)?;
@@ -91,18 +92,18 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         return Ok(followed.exit);
     }
 
-    let resource = FollowedResource::read(kind, &first)?;
+    let Answer { view: resource, mut value } = first;
     let more = match &resource {
         FollowedResource::Build(build) => {
             skipped_deploys::text(&client, build.release.as_deref()).await
         }
         FollowedResource::Rollout(_) => {
-            let (value, lines) = distribution::spread(&client, &id).await.unwrap_or_default();
-            first["spread"] = value;
+            let (spread, lines) = distribution::spread(&client, &id).await.unwrap_or_default();
+            value["spread"] = spread;
             lines
         }
     };
-    context.output.result(&first, || text(context, &resource) + &more)?;
+    context.output.result(&value, || text(context, &resource) + &more)?;
     Ok(Exit::Done)
 }
 
@@ -119,7 +120,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                         "{} by {} ({})",
                         human::ago(build.created_at, now),
                         build.by,
-                        views::name(build.cause)
+                        build.cause
                     ),
                 ),
                 ("commit", build.commit.clone()),
@@ -127,119 +128,107 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                 ("unchanged since", build.unchanged_since.clone().unwrap_or_default()),
                 ("waiting for", build.waits_for.clone().unwrap_or_default()),
             ]);
-
-            for attempt in &build.attempts {
-                out += &format!(
-                    "attempt {} on {}: {}\n",
-                    attempt.number,
-                    attempt.runner,
-                    attempt.end.map_or_else(|| "running".to_owned(), views::name)
-                );
-                for phase in &attempt.phases {
-                    let took = human::duration(
-                        phase.ended_at.unwrap_or(now).saturating_sub(phase.started_at),
-                    );
-                    let how = match (phase.skipped, phase.ended_at, phase.exit_code) {
-                        (true, ..) => "skipped".to_owned(),
-                        (_, None, _) => format!("running for {took}"),
-                        (_, Some(_), Some(code)) if code != 0 => {
-                            format!("exit {code} after {took}")
-                        }
-                        _ => took,
-                    };
-                    let memory = phase
-                        .memory_peak_bytes
-                        .map(|peak| format!(", peak memory {}", human::bytes(peak)))
-                        .unwrap_or_default();
-                    out += &format!("  {:9} {how}{memory}\n", phase.phase.name());
-                }
-
-                if let Some(tests) = &attempt.tests {
-                    out += &format!(
-                        "  {:9} {} passed, {} failed, {} skipped\n",
-                        "tests", tests.passed, tests.failed, tests.skipped
-                    );
-                }
-
-                out += &caches(&attempt.caches);
-                for (name, digest) in [("image", &attempt.image), ("sbom", &attempt.sbom)] {
-                    out.extend(digest.iter().map(|digest| format!("  {name:9} {digest}\n")));
-                }
-
-                out += &egress(&attempt.egress);
-                if let Some(why) = &attempt.unisolated {
-                    out += &format!("  NOT ISOLATED: {why}\n");
-                }
-            }
+            out.extend(build.attempts.iter().map(|attempt| attempt_text(attempt, now)));
         }
-        FollowedResource::Rollout(rollout) => {
-            let is_blocked = rollout.state == RolloutState::Blocked;
-            let pause = rollout
-                .paused
-                .as_ref()
-                .map(|pause| human::attribution(&pause.by, pause.why.as_deref()))
-                .unwrap_or_default();
-
-            // For a paused rollout, `waits_for` repeats the reason for the pause. Show the reason
-            // only once.
-            let reason = rollout
-                .paused
-                .as_ref()
-                .and_then(|pause| pause.why.as_ref())
-                .map(|why| format!(": {why}"));
-            let waits_for = rollout.waits_for.as_deref().unwrap_or_default();
-            let waits_for = reason
-                .and_then(|reason| waits_for.strip_suffix(&reason))
-                .unwrap_or(waits_for)
-                .to_owned();
-            let warm = traffic::split(rollout).and_then(|split| traffic::warm(split, now));
-
-            out += &info([
-                ("requested", format!("{} by {}", human::ago(rollout.created_at, now), rollout.by)),
-                ("why", rollout.why.clone().unwrap_or_default()),
-                (
-                    "now",
-                    rollout
-                        .health
-                        .as_ref()
-                        .map(|now| format!("{}: {}", now.state.name(), now.summary))
-                        .unwrap_or_default(),
-                ),
-                ("stable", rollout.stable.clone().unwrap_or_default()),
-                (
-                    "traffic",
-                    traffic::position(rollout)
-                        .into_iter()
-                        .chain(warm)
-                        .collect::<Vec<_>>()
-                        .join("; "),
-                ),
-                ("note", rollout.not_judged.clone().unwrap_or_default()),
-                ("paused", pause),
-                (if is_blocked { "blocked" } else { "waiting for" }, waits_for),
-            ]);
-
-            for wave in &rollout.waves {
-                let at = counts(&wave.counts, wave.targets.count);
-                out += &format!(
-                    "  wave {}/{}  {:8} {at}\n",
-                    wave.number,
-                    rollout.waves.len(),
-                    wave.state.name()
-                );
-            }
-
-            let mut once = Once::after(&out);
-            out.extend(
-                rollout.verdicts.iter().map(|record| format!("  {}\n", verdict(record, &mut once))),
-            );
-            out.extend(traffic::arms(rollout).map(traffic::comparison));
-        }
+        FollowedResource::Rollout(rollout) => out = with_rollout_details(out, rollout, now),
     }
 
     if resource.exit().is_none_or(|exit| exit != Exit::Done) {
         out += &other_details(resource, &mut Once::after(&out)).unwrap_or_default();
     }
+    out
+}
+
+fn attempt_text(attempt: &AttemptView, now: u64) -> String {
+    let mut out = format!(
+        "attempt {} on {}: {}\n",
+        attempt.number,
+        attempt.runner,
+        attempt.end.as_ref().map_or_else(|| "running".to_owned(), ToString::to_string)
+    );
+    for phase in &attempt.phases {
+        let took = human::duration(phase.ended_at.unwrap_or(now).saturating_sub(phase.started_at));
+        let how = match (phase.skipped, phase.ended_at, phase.exit_code) {
+            (true, ..) => "skipped".to_owned(),
+            (_, None, _) => format!("running for {took}"),
+            (_, Some(_), Some(code)) if code != 0 => {
+                format!("exit {code} after {took}")
+            }
+            _ => took,
+        };
+        let memory = phase
+            .memory_peak_bytes
+            .map(|peak| format!(", peak memory {}", human::bytes(peak)))
+            .unwrap_or_default();
+        out += &format!("  {:9} {how}{memory}\n", phase.phase);
+    }
+
+    if let Some(tests) = &attempt.tests {
+        out += &format!(
+            "  {:9} {} passed, {} failed, {} skipped\n",
+            "tests", tests.passed, tests.failed, tests.skipped
+        );
+    }
+
+    out += &caches(&attempt.caches);
+    for (name, digest) in [("image", &attempt.image), ("sbom", &attempt.sbom)] {
+        out.extend(digest.iter().map(|digest| format!("  {name:9} {digest}\n")));
+    }
+
+    out += &egress(&attempt.egress);
+    if let Some(why) = &attempt.unisolated {
+        out += &format!("  NOT ISOLATED: {why}\n");
+    }
+    out
+}
+
+/// Appends the details of `rollout` to the report `out`, without repeating what it already says.
+fn with_rollout_details(mut out: String, rollout: &RolloutView, now: u64) -> String {
+    let is_blocked = rollout.state == RolloutState::Blocked;
+    let pause = rollout
+        .paused
+        .as_ref()
+        .map(|pause| human::attribution(&pause.by, pause.why.as_deref()))
+        .unwrap_or_default();
+
+    // For a paused rollout, `waits_for` repeats the reason for the pause. Show the reason
+    // only once.
+    let reason =
+        rollout.paused.as_ref().and_then(|pause| pause.why.as_ref()).map(|why| format!(": {why}"));
+    let waits_for = rollout.waits_for.as_deref().unwrap_or_default();
+    let waits_for =
+        reason.and_then(|reason| waits_for.strip_suffix(&reason)).unwrap_or(waits_for).to_owned();
+    let warm = traffic::split(rollout).and_then(|split| traffic::warm(split, now));
+
+    out += &info([
+        ("requested", format!("{} by {}", human::ago(rollout.created_at, now), rollout.by)),
+        ("why", rollout.why.clone().unwrap_or_default()),
+        (
+            "now",
+            rollout
+                .health
+                .as_ref()
+                .map(|now| format!("{}: {}", now.state, now.summary))
+                .unwrap_or_default(),
+        ),
+        ("stable", rollout.stable.clone().unwrap_or_default()),
+        (
+            "traffic",
+            traffic::position(rollout).into_iter().chain(warm).collect::<Vec<_>>().join("; "),
+        ),
+        ("note", rollout.not_judged.clone().unwrap_or_default()),
+        ("paused", pause),
+        (if is_blocked { "blocked" } else { "waiting for" }, waits_for),
+    ]);
+
+    for wave in &rollout.waves {
+        let at = counts(&wave.counts, wave.targets.count);
+        out += &format!("  wave {}/{}  {:8} {at}\n", wave.number, rollout.waves.len(), wave.state);
+    }
+
+    let mut once = Once::after(&out);
+    out.extend(rollout.verdicts.iter().map(|record| format!("  {}\n", verdict(record, &mut once))));
+    out.extend(traffic::arms(rollout).map(traffic::comparison));
     out
 }
 
@@ -259,7 +248,7 @@ fn caches(caches: &[CacheView]) -> String {
             "  {:9} {}: {}{}{}\n",
             "",
             cache.path,
-            cache.result.name(),
+            cache.result,
             restored.unwrap_or_default(),
             saved.unwrap_or_default()
         )
@@ -284,29 +273,25 @@ fn egress(ledger: &EgressView) -> String {
                 format!(", sent {}, received {}", human::bytes(sent), human::bytes(received))
             }
         };
-        format!("{}{port} {} ({}x){bytes}", entry.host, entry.outcome.name(), entry.count)
+        format!("{}{port} {} ({}x){bytes}", entry.host, entry.outcome, entry.count)
     };
 
-    let omitted =
-        (ledger.omitted > 0).then(|| format!("further tries that failed: {}", ledger.omitted));
-    let incomplete = ledger.incomplete.then(|| "the traffic of a phase is unknown".to_owned());
-    ledger
-        .entries
-        .iter()
-        .map(line)
-        .chain(omitted)
-        .chain(incomplete)
-        .map(|text| format!("  network   {text}\n"))
-        .collect::<Vec<_>>()
-        .concat()
+    let mut lines: Vec<String> = ledger.entries.iter().map(line).collect();
+    if ledger.omitted > 0 {
+        lines.push(format!("further tries that failed: {}", ledger.omitted));
+    }
+    if ledger.incomplete {
+        lines.push("the traffic of a phase is unknown".to_owned());
+    }
+    lines.iter().flat_map(|line| ["  network   ", line.as_str(), "\n"]).collect()
 }
 
 /// Shows a release.
 pub async fn release(context: &Context, id: &str) -> Result<Exit> {
     let client = context.client()?;
-    let value: Value = client.get(&["v1", "releases", id], &[]).await?;
+    let Answer { view: release, value } = client.send(api::get_release(id)).await?;
     let not_deployed = skipped_deploys::text(&client, Some(id)).await;
-    let release: ReleaseView = views::read(&value)?;
+
     context.output.result(&value, || {
         info([
             ("release", release.id),

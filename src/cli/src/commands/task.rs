@@ -1,18 +1,21 @@
 //! `swell task`: the runs of migrations, smoke tests, gates, scheduled jobs and commands.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{choose, or_dash};
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
     human,
+    input::{parse, parse_optional},
     output::{info, table},
-    views,
 };
-use swell_api::task::{TaskOutputView, TaskView, TasksView};
+use swell_api::{
+    request::Why,
+    task::{OutputQuery, ResolveTask, TaskFilter, TaskView, TasksView},
+};
+use swell_client::{Answer, Client, api};
 use swell_model::task::TaskState;
 
 /// Subcommands of `swell task`.
@@ -60,7 +63,7 @@ pub enum TaskCommand {
 /// Runs `swell task`.
 pub async fn run(context: &Context, command: TaskCommand) -> Result<Exit> {
     let client = context.client()?;
-    let value = match command {
+    let Answer { view: task, value } = match command {
         TaskCommand::Ls { pipeline, env } => return list(context, &client, &pipeline, env).await,
         TaskCommand::Logs { id } => {
             let mut all = String::new();
@@ -75,21 +78,15 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<Exit> {
             context.output.result(&json!({ "output": all }), String::new)?;
             return Ok(Exit::Done);
         }
-        TaskCommand::Show { id } => client.get(&["v1", "tasks", &id], &[]).await?,
-        TaskCommand::Cancel { id, why } => {
-            client.post(&["v1", "tasks", &id, "cancel"], &json!({ "why": why })).await?
-        }
+        TaskCommand::Show { id } => client.send(api::get_task(&id)).await?,
+        TaskCommand::Cancel { id, why } => client.send(api::cancel_task(&id, &Why { why })).await?,
         TaskCommand::Resolve { id, decision, why } => {
             client
-                .post(
-                    &["v1", "tasks", &id, "resolve"],
-                    &json!({ "decision": decision, "why": why }),
-                )
+                .send(api::resolve_task(&id, &ResolveTask { decision: parse(&decision)?, why }))
                 .await?
         }
     };
 
-    let task: TaskView = views::read(&value)?;
     context.output.result(&value, || text(context, &task))?;
     Ok(Exit::Done)
 }
@@ -103,9 +100,7 @@ pub(super) async fn follow_output(
 ) -> Result<()> {
     let mut offset = 0;
     loop {
-        let value =
-            client.get(&["v1", "tasks", id, "output"], &[("offset", format!("{offset}"))]).await?;
-        let part: TaskOutputView = views::read(&value)?;
+        let part = client.send(api::get_task_output(id, &OutputQuery { offset })).await?.view;
         if part.skipped > 0 {
             context
                 .output
@@ -129,20 +124,19 @@ async fn list(
     pipeline: &str,
     environment: Option<String>,
 ) -> Result<Exit> {
-    let query = Vec::from_iter(
-        choose::named_environment(context, environment).map(|name| ("environment", name)),
-    );
-    let value: Value = client.get(&["v1", "pipelines", pipeline, "tasks"], &query).await?;
-    let TasksView { items, schedules } = views::read(&value)?;
+    let environment = parse_optional(choose::named_environment(context, environment))?;
+    let query = TaskFilter { environment, limit: None };
+    let Answer { view, value } = client.send(api::list_tasks(pipeline, &query)).await?;
+    let TasksView { items, schedules } = view;
     context.output.result(&value, || {
         let row = |task: TaskView| {
             let when = human::ago(task.created_at, context.now_ms());
-            let state = context.output.state(task.state.name());
+            let state = context.output.state(&task.state);
             [
                 task.id,
                 when,
                 task.name,
-                task.kind.name().to_owned(),
+                task.kind.to_string(),
                 state,
                 task.release,
                 task.environment,
@@ -182,8 +176,8 @@ fn text(context: &Context, task: &TaskView) -> String {
     );
 
     info([
-        ("run", format!("{id} ({})", task.kind.name())),
-        ("state", format!("{}: {}", context.output.state(task.state.name()), task.summary)),
+        ("run", format!("{id} ({})", task.kind)),
+        ("state", format!("{}: {}", context.output.state(&task.state), task.summary)),
         ("command", human::one_line(&task.command.join(" "), 400)),
         ("release", format!("{} in {}", task.release, task.environment)),
         ("rollout", task.rollout.clone().unwrap_or_default()),

@@ -5,9 +5,9 @@ use crate::{
     failure::{Exit, Result},
     human,
     output::Tone,
-    views,
 };
 use swell_api::test_results::{FailedTestView, TestCountsView, TestResultsView};
+use swell_client::{Answer, api};
 use swell_model::ids::BuildId;
 
 /// `swell tests BUILD`
@@ -20,11 +20,12 @@ pub struct TestsArgs {
 
 /// Runs `swell tests`.
 pub async fn run(context: &Context, TestsArgs { id }: TestsArgs) -> Result<Exit> {
-    let value = context.client()?.get(&["v1", "builds", &id.to_string(), "tests"], &[]).await?;
+    let Answer { view, value } =
+        context.client()?.send(api::get_build_tests(&id.to_string())).await?;
     let TestResultsView {
         counts: TestCountsView { passed, failed, skipped, unread_reports },
         failures,
-    } = views::read(&value)?;
+    } = view;
     context.output.result(&value, || {
         let mut text = String::new();
         for FailedTestView { class, name, message, details } in &failures {

@@ -2,19 +2,23 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{LIST_MAX, first_items, labels};
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
     flag_values::key_value,
     human,
+    input::parse_optional,
     output::{Tone, table},
-    views,
 };
-use swell_api::token::{TokenView, WhoamiView};
+use swell_api::{
+    open::Open,
+    request::Why,
+    token::{NewToken, Renewal, TokenFilter, TokenView},
+};
+use swell_client::{Answer, Client, Request, api};
 use swell_model::{ids::TokenId, principal::Role, token::TokenState, units::Millis};
 
 /// Subcommands of `swell token`
@@ -111,19 +115,17 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
         TokenCommand::Create(args) => return create(context, &client, args).await,
         TokenCommand::Ls { selection, limit } => select(context, &client, selection, limit).await?,
         TokenCommand::Renew { change: args, lifetime } => {
-            change(
-                context,
-                &client,
-                args,
-                "renew",
-                json!({ "lifetime_ms": lifetime.map(|lifetime| lifetime.0) }),
-            )
-            .await?
+            let body =
+                Renewal { lifetime_ms: lifetime.map(|lifetime| lifetime.0), why: args.why.clone() };
+            change(context, &client, args, "renew", |id| api::renew_token(id, &body)).await?
         }
-        TokenCommand::Revoke(args) => change(context, &client, args, "revoke", json!({})).await?,
+        TokenCommand::Revoke(args) => {
+            let body = Why { why: args.why.clone() };
+            change(context, &client, args, "revoke", |id| api::revoke_token(id, &body)).await?
+        }
     };
 
-    let tokens: Vec<TokenView> = views::read_all(&items)?;
+    let (tokens, items) = Answer::unzip(items);
     // Do not warn about tokens that a server created. It lets them expire only after it has
     // replaced them.
     let expiring = tokens
@@ -147,13 +149,20 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
 }
 
 async fn create(context: &Context, client: &Client, args: CreateArgs) -> Result<Exit> {
-    let body = json!({
-        "name": args.name, "role": args.role, "lifetime_ms": args.lifetime.map(|lifetime| lifetime.0), "why": args.why,
-        "region": args.region, "zone": args.zone, "labels": BTreeMap::from_iter(args.labels), "addresses": args.addresses,
-        "environments": args.environments, "all_environments": args.all_envs,
-    });
-    let value = client.post(&["v1", "tokens"], &body).await?;
-    let TokenView { id, token, role, name, expires_at, .. } = views::read(&value)?;
+    let body = NewToken {
+        name: args.name,
+        role: args.role,
+        lifetime_ms: args.lifetime.map(|lifetime| lifetime.0),
+        region: args.region,
+        zone: args.zone,
+        labels: BTreeMap::from_iter(args.labels),
+        addresses: args.addresses.iter().map(IpAddr::to_string).collect(),
+        environments: args.environments,
+        all_environments: args.all_envs,
+        why: args.why,
+    };
+    let Answer { view, value } = client.send(api::create_token(&body)).await?;
+    let TokenView { id, token, role, name, expires_at, .. } = view;
     let until = human::date_time(expires_at, &context.zone);
     context.output.progress(format!(
         "created token {id} for {role}:{name}, valid until {until}; its secret is shown only now"
@@ -167,36 +176,33 @@ async fn select(
     client: &Client,
     Selection { token, role, state }: Selection,
     limit: usize,
-) -> Result<Vec<Value>> {
+) -> Result<Vec<Answer<TokenView>>> {
     if let Some(id) =
         token.as_ref().and_then(|token| token.parse().ok().or_else(|| TokenId::of_serial(token)))
     {
-        return Ok(vec![client.get(&["v1", "tokens", &id.to_string()], &[]).await?]);
+        return Ok(vec![client.send(api::get_token(&id.to_string())).await?]);
     }
-    let filters =
-        [("holder", token), ("role", role.map(|role| role.to_string())), ("state", state)];
-    let query: Vec<_> =
-        filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    first_items(context, client, &["v1", "tokens"], &query, limit).await
+    let filter =
+        TokenFilter { holder: token, role, state: parse_optional(state)?, ..Default::default() };
+    first_items(context, client, api::list_tokens(&filter), limit).await
 }
 
-/// Posts `verb` to each selected token that is not revoked, and returns the updated tokens.
+/// Sends `request` for each selected token that is not revoked, and returns the updated tokens.
 async fn change(
     context: &Context,
     client: &Client,
     args: ChangeArgs,
     verb: &str,
-    mut body: Value,
-) -> Result<Vec<Value>> {
+    request: impl Fn(&str) -> Request<TokenView>,
+) -> Result<Vec<Answer<TokenView>>> {
     if args.selection.token.is_none() && args.selection.role.is_none() {
         return Err(Failure::usage(format!("no token to {verb} is named"))
             .hint("give its id, the name of its holder, or --role"));
     }
 
     // A stale list would leave out the newest tokens.
-    let mut tokens: Vec<TokenView> = views::read_all(
-        &select(context, &client.refusing_stale(), args.selection, usize::MAX).await?,
-    )?;
+    let (mut tokens, _) =
+        Answer::unzip(select(context, &client.refusing_stale(), args.selection, usize::MAX).await?);
     tokens.retain(|token| token.state != TokenState::Revoked);
     if tokens.is_empty() {
         let failure = Failure::new(
@@ -215,13 +221,12 @@ async fn change(
     }
 
     // Change the caller's own token last. Once it is revoked, no further request would succeed.
-    let own: WhoamiView = views::read(&client.get(&["v1", "whoami"], &[]).await?)?;
+    let own = client.send(api::get_identity()).await?.view;
     tokens.sort_by_key(|token| own.token_id == token.id);
-    body["why"] = json!(args.why);
 
     let mut changed = Vec::new();
     for token in tokens {
-        changed.push(client.post(&["v1", "tokens", &token.id, verb], &body).await?);
+        changed.push(client.send(request(&token.id)).await?);
     }
     Ok(changed)
 }
@@ -243,11 +248,11 @@ fn row(context: &Context, token: TokenView) -> [String; 8] {
     };
 
     let tone = match token.state {
-        TokenState::Active => Tone::Good,
-        TokenState::Revoked => Tone::Faint,
+        Open::Known(TokenState::Active) => Tone::Good,
+        Open::Known(TokenState::Revoked) => Tone::Faint,
         _ => Tone::Bad,
     };
-    let state = context.output.paint(tone, &views::name(token.state));
+    let state = context.output.paint(tone, &token.state.to_string());
     let expires = human::date_time(token.expires_at, &context.zone);
     [
         token.id,

@@ -1,16 +1,15 @@
 //! `swell trigger`: how a pipeline detects pushes to an external repository.
 
-use serde_json::json;
-
 use crate::{
     context::Context,
     failure::{Exit, Result},
     follow::short_ref,
     human,
+    input::parse_optional,
     output::info,
-    views,
 };
-use swell_api::pipeline::TriggerView;
+use swell_api::pipeline::{SetTrigger, TriggerView};
+use swell_client::{Answer, api};
 use swell_model::units::Millis;
 
 /// Subcommands of `swell trigger`
@@ -43,18 +42,16 @@ pub enum TriggerCommand {
 pub async fn run(context: &Context, command: TriggerCommand) -> Result<Exit> {
     let (TriggerCommand::Set { pipeline, .. } | TriggerCommand::Show { pipeline }) = &command;
     let client = context.client()?;
-    let path = ["v1", "pipelines", pipeline.as_str(), "trigger"];
-    let trigger = match &command {
+    let request = match &command {
         TriggerCommand::Set { poll, hook_secret, forks, .. } => {
-            client
-                .post(&path, &json!({ "poll": poll, "hook_secret": hook_secret, "forks": forks }))
-                .await?
+            let hook_secret = parse_optional(hook_secret.as_ref())?;
+            api::set_trigger(pipeline, &SetTrigger { poll: *poll, hook_secret, forks: *forks })
         }
-        TriggerCommand::Show { .. } => client.get(&path, &[]).await?,
+        TriggerCommand::Show { .. } => api::get_trigger(pipeline),
     };
 
-    let shown = views::read(&trigger)?;
-    context.output.result(&trigger, || text(context, client.addr(), pipeline, shown))?;
+    let Answer { view, value } = client.send(request).await?;
+    context.output.result(&value, || text(context, client.addr(), pipeline, view))?;
     Ok(Exit::Done)
 }
 

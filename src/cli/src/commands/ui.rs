@@ -5,15 +5,14 @@ use serde_json::json;
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    views,
 };
 use swell_api::token::SignInLinkView;
+use swell_client::api;
 
 /// Runs `swell ui`.
 pub async fn run(context: &Context) -> Result<Exit> {
     let client = context.client()?;
-    let SignInLinkView { code, expires_at } =
-        views::read(&client.post(&["v1", "sign-in-links"], &json!({})).await?)?;
+    let SignInLinkView { code, expires_at } = client.send(api::create_sign_in_link()).await?.view;
     let url = format!("{}/#sign-in={code}", client.addr());
     context
         .output

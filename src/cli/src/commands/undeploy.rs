@@ -4,7 +4,10 @@ use super::change::{Change, ChangeArgs};
 use crate::{
     context::Context,
     failure::{Exit, Result},
+    input::parse,
 };
+use swell_api::fleet_requests::Undeploy;
+use swell_client::api;
 
 /// `swell undeploy PIPELINE`
 #[derive(Debug, clap::Args)]
@@ -23,5 +26,7 @@ pub struct UndeployArgs {
 
 /// Undeploys, and waits until the instances have stopped.
 pub async fn run(context: &Context, args: UndeployArgs) -> Result<Exit> {
-    Change::undeploy(&args.pipeline, &args.env, args.why).run(context, args.flags).await
+    let body = Undeploy { pipeline: parse(&args.pipeline)?, why: args.why };
+    let request = api::undeploy_pipeline(&args.env, &body);
+    Change::undeploy(&args.pipeline, &args.env, request).run(context, args.flags).await
 }

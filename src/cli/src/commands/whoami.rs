@@ -3,9 +3,10 @@
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    human, views,
+    human,
 };
 use swell_api::token::WhoamiView;
+use swell_client::{Answer, api};
 
 /// Names the caller's token and its expiry.
 pub fn token(context: &Context, who: &WhoamiView) -> String {
@@ -19,8 +20,7 @@ pub fn token(context: &Context, who: &WhoamiView) -> String {
 /// Runs `swell whoami`.
 pub async fn run(context: &Context) -> Result<Exit> {
     let client = context.client()?;
-    let value = client.get(&["v1", "whoami"], &[]).await?;
-    let who: WhoamiView = views::read(&value)?;
+    let Answer { view: who, value } = client.send(api::get_identity()).await?;
     context.output.result(&value, || {
         format!("{}:{} at {} ({})\n", who.role, who.name, client.addr(), token(context, &who))
     })?;

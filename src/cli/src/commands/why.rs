@@ -8,9 +8,10 @@ use crate::{
     failure::{Exit, Result},
     follow::{FollowedResource, ResourceKind, other_details, other_failed_targets, verdict},
     once::Once,
-    traffic, views,
+    traffic,
 };
-use swell_api::{event::EventView, pipeline::PipelineView, rollout::RolloutView, why::WhyView};
+use swell_api::{event::EventView, rollout::RolloutView, why::WhyView};
+use swell_client::{Answer, api};
 use swell_model::{
     event::{DataKey, EventKind},
     ids::ReleaseId,
@@ -33,8 +34,7 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
     }
 
     let client = context.client()?;
-    let value = client.get(&["v1", "why", &args.id], &[]).await?;
-    let why: WhyView = views::read(&value)?;
+    let Answer { view: why, value } = client.send(api::get_explanation(&args.id)).await?;
     let not_deployed = skipped_deploys::text(
         &client,
         why.build.as_ref().and_then(|build| build.release.as_deref()),
@@ -47,10 +47,9 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
 async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     let client = context.client()?;
     // Report a mistyped name as an unknown pipeline, not as a pipeline that runs nowhere.
-    let pipeline: PipelineView = views::read(&client.get(&["v1", "pipelines", name], &[]).await?)?;
+    let pipeline = client.send(api::get_pipeline(name)).await?.view;
     let not_deployed = skipped_deploys::text(&client, pipeline.newest_release.as_deref()).await;
-    let (deployments, values): (Vec<_>, Vec<_>) =
-        choose::deployments(&client, Some(name)).await?.into_iter().unzip();
+    let (deployments, values) = Answer::unzip(choose::deployments(&client, Some(name)).await?);
     context.output.result(&json!({ "deployments": values }), || match deployments.as_slice() {
         [] => format!(
             "{name} is not deployed; `swell history {name}` lists its builds\n{not_deployed}"
@@ -73,10 +72,8 @@ fn text(context: &Context, why: WhyView, not_deployed: &str) -> String {
         out += &format!("hint: {hint}\n");
     }
 
-    let resource = why
-        .build
-        .map(|build| FollowedResource::Build(Box::new(build)))
-        .or(why.rollout.map(|rollout| FollowedResource::Rollout(Box::new(rollout))));
+    let resource =
+        why.build.map(FollowedResource::from).or(why.rollout.map(FollowedResource::from));
     let mut once = Once::after(&out);
     if let Some(FollowedResource::Rollout(rollout)) = &resource {
         out += &evidence(rollout, &mut once);
@@ -117,20 +114,15 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
     }
 
     let live = traffic::arms(rollout);
-    let last = rollout
-        .verdicts
-        .iter()
-        .rposition(|record| record.traffic.is_some())
-        .filter(|_| live.is_none());
+    let last = rollout.verdicts.iter().rposition(|record| record.traffic.is_some());
     for (place, record) in rollout.verdicts.iter().enumerate() {
         out += &format!("{}\n", verdict(record, once));
-        out.extend(
-            record
-                .traffic
-                .iter()
-                .filter(|_| Some(place) == last)
-                .map(|it| traffic::comparison([&it.new, &it.old])),
-        );
+        if live.is_none()
+            && Some(place) == last
+            && let Some(measured) = &record.traffic
+        {
+            out += &traffic::comparison([&measured.new, &measured.old]);
+        }
     }
 
     if let Some((position, arms)) = traffic::position(rollout).zip(live) {

@@ -4,9 +4,8 @@ use super::resource::FollowedResource;
 use crate::{
     human,
     once::{Once, folded},
-    views,
 };
-use swell_api::{build::BuildView, failure::FailedTargetView, rollout::RolloutView};
+use swell_api::{build::BuildView, failure::FailedTargetView, open::Open, rollout::RolloutView};
 use swell_model::rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict};
 use swell_model::task::TaskState;
 
@@ -38,7 +37,10 @@ pub fn other_details(resource: &FollowedResource, once: &mut Once) -> Option<Str
 fn of_build(build: &BuildView, once: &mut Once) -> String {
     // Show the last attempt only if the build failed. A build that was queued again after a lost
     // attempt has not failed.
-    let last = build.attempts.last().filter(|_| build.state.is_failure());
+    if build.state.known().is_some_and(|state| !state.is_failure()) {
+        return String::new();
+    }
+    let last = build.attempts.last();
     let Some(failure) = last.and_then(|attempt| attempt.failure.as_ref()) else {
         return String::new();
     };
@@ -55,17 +57,16 @@ fn of_rollout(rollout: &RolloutView, once: &mut Once) -> String {
         if let Some(evidence) = once.say(&record.evidence) {
             text += &format!(
                 "{} wave {} failed its {} gate: {evidence}\n",
-                rollout.id,
-                record.wave,
-                views::name(record.gate)
+                rollout.id, record.wave, record.gate
             );
         }
     }
 
     use RolloutState::{Canceled, Failed, Preempted, RolledBack};
-    let stopped = matches!(rollout.state, RolledBack | Failed | Canceled | Preempted);
-    if let Some(why) =
-        rollout.why.as_ref().filter(|_| stopped && text.is_empty()).and_then(|why| once.say(why))
+    let stopped = matches!(rollout.state, Open::Known(RolledBack | Failed | Canceled | Preempted));
+    if stopped
+        && text.is_empty()
+        && let Some(why) = rollout.why.as_ref().and_then(|why| once.say(why))
     {
         text += &format!("{} {}: {why}\n", rollout.id, rollout.state);
     }
@@ -73,7 +74,7 @@ fn of_rollout(rollout: &RolloutView, once: &mut Once) -> String {
     for task in rollout
         .tasks
         .iter()
-        .filter(|task| matches!(task.state, TaskState::Failed | TaskState::Unknown))
+        .filter(|task| matches!(task.state, Open::Known(TaskState::Failed | TaskState::Unknown)))
     {
         text += &output(&task.last_output);
         text += &format!("  full output: swell task logs {}\n", task.id);

@@ -1,10 +1,13 @@
 //! Formats progress for output that is not a terminal: one line for each change since the last
 //! poll. Does no I/O.
 
+use std::fmt::Display;
+
 use super::resource::{FollowedResource, short_ref};
-use crate::{human, once::Once, traffic, views};
+use crate::{human, once::Once, traffic};
 use swell_api::{
     build::{AttemptView, BuildView},
+    open::Open,
     rollout::{Counts, RolloutView, VerdictView},
 };
 use swell_model::rollout::{RolloutState, Verdict};
@@ -31,7 +34,7 @@ pub fn heartbeat(resource: &FollowedResource, now_ms: u64) -> String {
     }
 }
 
-fn state(id: &str, old: Option<&str>, new: &str) -> Option<String> {
+fn state<S: PartialEq + Display>(id: &str, old: Option<&S>, new: &S) -> Option<String> {
     match old {
         None => Some(format!("{id} {new}")),
         Some(old) if old != new => Some(format!("{id} {old} -> {new}")),
@@ -57,15 +60,15 @@ fn build(old: Option<&BuildView>, new: &BuildView) -> Vec<String> {
         lines.extend(attempt_changes(&new.id, before, attempt));
     }
 
-    if let Some(earlier) =
-        new.unchanged_since.as_ref().filter(|_| old.is_none_or(|old| old.unchanged_since.is_none()))
+    if let Some(earlier) = &new.unchanged_since
+        && old.is_none_or(|old| old.unchanged_since.is_none())
     {
         lines.push(format!(
             "{} has the same inputs as {earlier}, and takes its artifact; `--again` builds",
             new.id
         ));
     }
-    lines.extend(state(&new.id, old.map(|old| old.state.name()), new.state.name()));
+    lines.extend(state(&new.id, old.map(|old| &old.state), &new.state));
     lines
 }
 
@@ -74,8 +77,8 @@ fn attempt_changes(id: &str, old: Option<&AttemptView>, new: &AttemptView) -> Ve
     if old.is_none() {
         lines.push(format!("{id} attempt {} on runner {}", new.number, new.runner));
     }
-    if let Some(why) =
-        new.unisolated.as_ref().filter(|_| old.is_none_or(|old| old.unisolated.is_none()))
+    if let Some(why) = &new.unisolated
+        && old.is_none_or(|old| old.unisolated.is_none())
     {
         lines.push(format!("{id} is NOT ISOLATED: {why}"));
     }
@@ -102,7 +105,7 @@ fn attempt_changes(id: &str, old: Option<&AttemptView>, new: &AttemptView) -> Ve
     }
 
     let ended_now = new.end.is_some() && old.is_none_or(|old| old.end.is_none());
-    if let (true, Some(failure)) = (ended_now, &new.failure) {
+    if ended_now && let Some(failure) = &new.failure {
         lines.push(format!("{id} attempt {}: {}", new.number, failure.reason));
     }
     lines
@@ -113,23 +116,7 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     let id = &new.id;
     // A rollout has no targets or waves before it starts.
     if !new.waves.is_empty() && old.is_none_or(|old| old.waves.is_empty()) {
-        let waves = human::count(new.waves.len() as u64, "wave");
-        let least = new
-            .timing
-            .as_ref()
-            .map(|timing| format!(", at least {}", human::duration(timing.min_duration_ms)))
-            .unwrap_or_default();
-        let from = new
-            .stable
-            .as_ref()
-            .filter(|stable| **stable != new.release)
-            .map(|stable| format!(" from {stable}"))
-            .unwrap_or_default();
-        let targets = human::count(new.total.into(), "target");
-        lines.push(format!(
-            "{id}: {} to {}{from}, {targets} in {waves}{least}",
-            new.release, new.environment
-        ));
+        lines.push(headline(new));
     }
 
     // Every rollout starts as `blocked`, at least until it has a plan. Printing that word would
@@ -137,8 +124,8 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     if !is_blocked(new) {
         lines.extend(state(
             id,
-            old.filter(|old| !is_blocked(old)).map(|old| old.state.name()),
-            new.state.name(),
+            old.filter(|old| !is_blocked(old)).map(|old| &old.state),
+            &new.state,
         ));
     } else if old.is_none_or(|old| old.waits_for != new.waits_for) {
         let reason = new.waits_for.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -192,6 +179,25 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     lines
 }
 
+/// The line that announces what a rollout will do.
+fn headline(new: &RolloutView) -> String {
+    let id = &new.id;
+    let waves = human::count(new.waves.len() as u64, "wave");
+    let least = new
+        .timing
+        .as_ref()
+        .map(|timing| format!(", at least {}", human::duration(timing.min_duration_ms)))
+        .unwrap_or_default();
+    let from = new
+        .stable
+        .as_ref()
+        .filter(|stable| **stable != new.release)
+        .map(|stable| format!(" from {stable}"))
+        .unwrap_or_default();
+    let targets = human::count(new.total.into(), "target");
+    format!("{id}: {} to {}{from}, {targets} in {waves}{least}", new.release, new.environment)
+}
+
 /// Formats a verdict as `wave 1 bake: pass: …`. If the verdict stopped the rollout, evidence that
 /// was already printed is omitted.
 pub fn verdict(record: &VerdictView, once: &mut Once) -> String {
@@ -200,15 +206,15 @@ pub fn verdict(record: &VerdictView, once: &mut Once) -> String {
         .as_ref()
         .map(|traffic| format!(" at {} of the traffic", traffic::share(traffic.share)));
     let evidence = match record.verdict {
-        Verdict::Pass | Verdict::Overridden => format!(": {}", record.evidence),
+        Open::Known(Verdict::Pass | Verdict::Overridden) => format!(": {}", record.evidence),
         _ => once.cause(&record.evidence),
     };
     format!(
         "wave {} {}{}: {}{evidence}",
         record.wave,
-        views::name(record.gate),
+        record.gate,
         share.unwrap_or_default(),
-        record.verdict.name()
+        record.verdict
     )
 }
 

@@ -7,18 +7,16 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{
-    failure_details, lines,
-    resource::{FollowedResource, ResourceKind},
-    tree::Tree,
-};
+use super::{failure_details, lines, resource::FollowedResource, tree::Tree};
 use crate::{
-    client::Client,
     context::Context,
     failure::{Exit, Failure, Result},
     output::Tone,
-    sse::{Feed, Item},
     traffic,
+};
+use swell_client::{
+    Answer, Client,
+    sse::{Feed, Item},
 };
 use swell_model::units::Millis;
 
@@ -37,13 +35,12 @@ pub struct Followed {
 pub async fn follow(
     context: &Context,
     client: &Client,
-    kind: ResourceKind,
-    first: Value,
+    first: Answer<FollowedResource>,
     timeout: Option<Millis>,
     as_lines: bool,
 ) -> Result<Followed> {
-    let mut value = first;
-    let mut resource = FollowedResource::read(kind, &value)?;
+    let Answer { view: mut resource, mut value } = first;
+    let kind = resource.kind();
     let mut screen = Screen::new(context, as_lines);
     let id = resource.id().to_owned();
     let mut feed = Feed::start(client.clone(), Some(kind.subject(&id)), None);
@@ -87,9 +84,8 @@ pub async fn follow(
             exit = stopped_waiting(context, &screen, &resource, deadline) => break exit,
         }
 
-        let path = ["v1", kind.collection(), &id];
         let seen = tokio::select! {
-            seen = client.get_once(&path) => seen,
+            seen = kind.poll(client, &id) => seen,
             exit = stopped_waiting(context, &screen, &resource, deadline) => break exit,
         };
         asked_at = Instant::now();
@@ -102,9 +98,8 @@ pub async fn follow(
                 if away_since.take().is_some() {
                     screen.note("reconnected to the server");
                 }
-                resource = FollowedResource::read(kind, &seen)
-                    .map_err(|failure| give_up(&mut screen, &resource, failure))?;
-                value = seen;
+                resource = seen.view;
+                value = seen.value;
                 if resource.is_baking() {
                     ask_at = asked_at + context.pace.retry_every;
                 }
@@ -214,8 +209,8 @@ impl<'a> Screen<'a> {
 
         let mut lines = lines::changes(self.shown.as_ref(), resource);
         if let FollowedResource::Rollout(rollout) = resource
-            && let Some(figures) =
-                traffic::figures(rollout).filter(|_| Instant::now() >= self.figures_at)
+            && Instant::now() >= self.figures_at
+            && let Some(figures) = traffic::figures(rollout)
         {
             self.figures_at = Instant::now() + self.context.pace.heartbeat_every;
             lines.push(format!("{} {figures}", rollout.id));
@@ -227,7 +222,8 @@ impl<'a> Screen<'a> {
         for line in lines {
             output.progress(line);
         }
-        (self.shown, self.shown_answer) = (Some(resource.clone()), value.clone());
+        self.shown = Some(resource.clone());
+        self.shown_answer = value.clone();
         Ok(())
     }
 

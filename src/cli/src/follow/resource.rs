@@ -1,13 +1,12 @@
 //! The resources that can be followed, builds and rollouts, with their states and the exit codes
 //! for their outcomes.
 
-use serde_json::Value;
-
 use crate::{
     failure::{Exit, Failure, Result},
-    human, traffic, views,
+    human, traffic,
 };
-use swell_api::{build::BuildView, rollout::RolloutView};
+use swell_api::{build::BuildView, open::Open, rollout::RolloutView};
+use swell_client::{Answer, Client, api};
 use swell_model::{
     build::BuildState,
     ids::{BuildId, RolloutId},
@@ -43,12 +42,20 @@ impl ResourceKind {
         })
     }
 
-    /// The name of the collection in API paths.
-    pub fn collection(self) -> &'static str {
-        match self {
-            Self::Build => "builds",
-            Self::Rollout => "rollouts",
-        }
+    /// Reads the resource `id`, with retries.
+    pub async fn fetch(self, client: &Client, id: &str) -> Result<Answer<FollowedResource>> {
+        Ok(match self {
+            Self::Build => client.send(api::get_build(id)).await?.convert(),
+            Self::Rollout => client.send(api::get_rollout(id)).await?.convert(),
+        })
+    }
+
+    /// Reads the resource `id`, and asks each server at most once.
+    pub async fn poll(self, client: &Client, id: &str) -> Result<Answer<FollowedResource>> {
+        Ok(match self {
+            Self::Build => client.send_once(api::get_build(id)).await?.convert(),
+            Self::Rollout => client.send_once(api::get_rollout(id)).await?.convert(),
+        })
     }
 
     /// The singular name, which is also the key in `--json` output.
@@ -72,15 +79,19 @@ pub enum FollowedResource {
     Rollout(Box<RolloutView>),
 }
 
-impl FollowedResource {
-    /// Reads the server's answer.
-    pub fn read(kind: ResourceKind, value: &Value) -> Result<Self> {
-        Ok(match kind {
-            ResourceKind::Build => Self::Build(Box::new(views::read(value)?)),
-            ResourceKind::Rollout => Self::Rollout(Box::new(views::read(value)?)),
-        })
+impl From<BuildView> for FollowedResource {
+    fn from(view: BuildView) -> Self {
+        Self::Build(Box::new(view))
     }
+}
 
+impl From<RolloutView> for FollowedResource {
+    fn from(view: RolloutView) -> Self {
+        Self::Rollout(Box::new(view))
+    }
+}
+
+impl FollowedResource {
     /// Build or rollout.
     pub fn kind(&self) -> ResourceKind {
         match self {
@@ -98,10 +109,10 @@ impl FollowedResource {
     }
 
     /// The state's name, for display.
-    pub fn state(&self) -> &str {
+    pub fn state(&self) -> String {
         match self {
-            Self::Build(build) => build.state.name(),
-            Self::Rollout(rollout) => rollout.state.name(),
+            Self::Build(build) => build.state.to_string(),
+            Self::Rollout(rollout) => rollout.state.to_string(),
         }
     }
 
@@ -149,21 +160,24 @@ impl FollowedResource {
         }
     }
 
-    /// The exit code for the resource's outcome. `None` while it is still running.
+    /// The exit code for the resource's outcome. `None` while it is still running. An outcome that
+    /// only a newer server knows counts as a failure.
     pub fn exit(&self) -> Option<Exit> {
         if !self.ended() {
             return None;
         }
         Some(match self {
             Self::Build(build) => match build.state {
-                BuildState::ReadyToDeploy | BuildState::Passed => Exit::Done,
+                Open::Known(BuildState::ReadyToDeploy | BuildState::Passed) => Exit::Done,
                 _ => Exit::Failed,
             },
             Self::Rollout(rollout) => match rollout.state {
-                RolloutState::Deployed if is_forced_and_unhealthy(rollout) => Exit::Failed,
-                RolloutState::Deployed => Exit::Done,
-                RolloutState::RolledBack => Exit::RolledBack,
-                RolloutState::Failed => Exit::RollbackFailed,
+                Open::Known(RolloutState::Deployed) if is_forced_and_unhealthy(rollout) => {
+                    Exit::Failed
+                }
+                Open::Known(RolloutState::Deployed) => Exit::Done,
+                Open::Known(RolloutState::RolledBack) => Exit::RolledBack,
+                Open::Known(RolloutState::Failed) => Exit::RollbackFailed,
                 _ => Exit::Failed,
             },
         })
@@ -181,7 +195,9 @@ impl FollowedResource {
     /// That line appears if a deploy was not fully judged, or if a rollback has moved the traffic
     /// back before reverting its targets.
     pub fn result(&self) -> String {
-        if let Some(waiting) = self.waiting().filter(|_| self.awaits_approval()) {
+        if self.awaits_approval()
+            && let Some(waiting) = self.waiting()
+        {
             return format!("{}; {waiting}\n", self.sentence());
         }
         let note = match self {
@@ -233,19 +249,21 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
     let environment = &rollout.environment;
     let targets = human::count(rollout.total.into(), "target");
     let end = match rollout.state {
-        RolloutState::Deployed => deployed_sentence(rollout),
-        RolloutState::RolledBack => rolled_back_sentence(rollout),
-        RolloutState::Failed => {
+        Open::Known(RolloutState::Deployed) => deployed_sentence(rollout),
+        Open::Known(RolloutState::RolledBack) => rolled_back_sentence(rollout),
+        Open::Known(RolloutState::Failed) => {
             let direction = if rollout.purpose == Purpose::Rollback { "to" } else { "from" };
             format!(
                 "not every target of {environment} could be returned {direction} {release}; run `swell why {id}`"
             )
         }
-        RolloutState::Preempted => {
+        Open::Known(RolloutState::Preempted) => {
             let by = rollout.preempted_by.as_deref().unwrap_or("another rollout");
             format!("{by} replaced the rollout of {release} in {environment}")
         }
-        RolloutState::Canceled => format!("{release} was not deployed to {environment}"),
+        Open::Known(RolloutState::Canceled) => {
+            format!("{release} was not deployed to {environment}")
+        }
         _ if rollout.total == 0 => {
             return format!("{id}: {release} to {environment}: {}", rollout.state);
         }

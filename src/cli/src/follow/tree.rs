@@ -8,10 +8,13 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use super::{lines, resource::FollowedResource};
 use crate::{
     human,
-    output::{Output, Tone, harmless, tone_of},
-    traffic, views,
+    output::{Output, Tone, harmless},
+    traffic,
 };
-use swell_api::{build::BuildView, rollout::RolloutView};
+use swell_api::{
+    build::BuildView,
+    rollout::{GateView, RolloutView},
+};
 use swell_model::rollout::WaveStatus;
 
 /// How many waves are drawn.
@@ -115,7 +118,7 @@ impl Tree {
                 }
                 (Some(_), ..) => output.paint(Tone::Good, &format!("✓ {took}")),
             };
-            self.branch(place, LINE).set_message(format!("{:9} {mark}", phase.phase.name()));
+            self.branch(place, LINE).set_message(format!("{:9} {mark}", phase.phase));
         }
     }
 
@@ -137,10 +140,9 @@ impl Tree {
             );
         }
 
-        self.traffic
-            .iter()
-            .zip(lines)
-            .for_each(|(bar, line)| bar.set_message(harmless(&line, false).to_string()));
+        for (bar, line) in self.traffic.iter().zip(lines) {
+            bar.set_message(harmless(&line, false).to_string());
+        }
     }
 
     fn waves(&mut self, output: &Output, rollout: &RolloutView) {
@@ -152,24 +154,14 @@ impl Tree {
         for (place, wave) in rollout.waves.iter().skip(first).take(WAVES_SHOWN_MAX).enumerate() {
             let region =
                 wave.region.as_ref().map(|region| format!(" {region}")).unwrap_or_default();
-            let gate =
-                rollout.gate.as_ref().filter(|_| wave.state == WaveStatus::Active).map(|gate| {
-                    match gate.limit_ms {
-                        0 => format!("  {}", views::name(gate.gate)),
-                        limit => {
-                            format!(
-                                "  {} {} of {}",
-                                views::name(gate.gate),
-                                human::duration(gate.elapsed_ms),
-                                human::duration(limit)
-                            )
-                        }
-                    }
-                });
+            let gate = match &rollout.gate {
+                Some(gate) if wave.state == WaveStatus::Active => gate_text(gate),
+                _ => String::new(),
+            };
 
             let where_they_are = lines::counts(&wave.counts, wave.targets.count);
-            let state = output.paint(tone_of(wave.state.name()), wave.state.name());
-            let message = format!("{where_they_are}  {state}{}", gate.unwrap_or_default());
+            let state = output.state(&wave.state);
+            let message = format!("{where_they_are}  {state}{gate}");
             let bar = self.branch(place, BAR);
             bar.set_prefix(format!("wave {}/{many}{region}", wave.number));
             bar.set_length(wave.targets.count.max(1));
@@ -179,6 +171,13 @@ impl Tree {
     }
 }
 
+fn gate_text(GateView { gate, elapsed_ms, limit_ms }: &GateView) -> String {
+    if *limit_ms == 0 {
+        return format!("  {gate}");
+    }
+    format!("  {gate} {} of {}", human::duration(*elapsed_ms), human::duration(*limit_ms))
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -186,7 +185,6 @@ mod tests {
 
     use super::*;
     use crate::{
-        follow::ResourceKind,
         output::{ColorChoice, Terminal},
         tests::fixtures::complete,
     };
@@ -221,7 +219,7 @@ mod tests {
         let mut tree = Tree::on(ProgressDrawTarget::hidden());
         tree.show(
             &output,
-            &FollowedResource::read(ResourceKind::Rollout, &rollout).unwrap(),
+            &FollowedResource::Rollout(serde_json::from_value(rollout).unwrap()),
             61_000,
         );
         assert_eq!(tree.head.message(), "r7 shop@12 to production  rolling-out  1m01s");

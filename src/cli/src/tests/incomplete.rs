@@ -277,13 +277,13 @@ async fn error_in_a_stream_of_json_is_a_result_on_one_line() {
 }
 
 #[tokio::test]
-async fn answer_with_a_missing_field_or_an_unknown_state_is_not_understood() {
+async fn answer_with_a_missing_field_is_not_understood() {
     let whole = complete("RolloutView", json!({ "id": "r7" }));
     let mut lacking = whole.clone();
-    let mut unknown = whole.clone();
+
     lacking.as_object_mut().unwrap().remove("ended");
-    unknown["state"] = json!("expired");
-    for (answer, is_understood) in [(whole, true), (lacking, false), (unknown, false)] {
+
+    for (answer, is_understood) in [(whole, true), (lacking, false)] {
         let server = Fake::start(move |_| Reply::Stream(vec![answer.to_string()], false)).await;
         let said = typed(&server.addr, &["status", "r7"]).run().await;
         assert_eq!(

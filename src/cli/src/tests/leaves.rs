@@ -69,7 +69,9 @@ pub fn fine(seen: &Seen) -> Reply {
         (_, ["v1", "cluster", "seal-key"]) => json!({ "seal_key": "00" }),
         ("GET", ["v1", "secrets"]) => one("db"),
         (_, ["v1", "secrets", ..]) => {
-            json!({ "entries": [{ "versions": [{}] }], "usages": [{ "outdated": true }], "value_base64": "YQ==" })
+            let usage =
+                json!({ "pipeline": "shop", "environment": "production", "outdated": true });
+            json!({ "entries": [{ "versions": [{}] }], "usages": [usage], "value_base64": "YQ==" })
         }
         ("GET", ["v1", "tokens"]) => one("ada"),
         ("GET", ["v1", "audit", "chain"]) => {

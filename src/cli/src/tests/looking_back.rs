@@ -60,7 +60,7 @@ async fn changes_are_listed_across_empty_pages_and_say_when_there_are_more() {
     assert_eq!(said.err, "");
     assert_eq!(
         server.seen()[0].query,
-        "order=newest&only=changes&since=86400000&until=172800000&by=ada&pipeline=shop&limit=101"
+        "only=changes&by=ada&pipeline=shop&since=86400000&until=172800000&order=newest&limit=101"
     );
 
     let said = typed(&server.addr, &["changes", "-n", "1", "--json"]).run().await;

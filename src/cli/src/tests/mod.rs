@@ -12,6 +12,7 @@ mod incomplete;
 mod leaves;
 mod login;
 mod looking_back;
+mod newer_server;
 mod output;
 mod overview;
 mod traffic;

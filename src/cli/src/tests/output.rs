@@ -372,7 +372,7 @@ async fn artifact_upload_starts_with_pipeline_file_and_is_retried_whole() {
     assert_eq!(sent[1].body, json!(format!("{text}</out 1700000000>")));
     assert_eq!(
         sent[1].query,
-        format!("commit={commit}&file_bytes={}&ref=refs%2Fheads%2Fmain", text.len())
+        format!("commit={commit}&ref=refs%2Fheads%2Fmain&file_bytes={}", text.len())
     );
 }
 

@@ -75,7 +75,7 @@ async fn overview_is_ordered_by_environment_and_says_how_to_find_other_pipelines
 
     let queries: Vec<String> =
         server.seen_at("GET", "/v1/overview").into_iter().map(|seen| seen.query).collect();
-    assert_eq!(queries, ["limit=500&search=o", "limit=500&pipeline=shop"]);
+    assert_eq!(queries, ["search=o&limit=500", "pipeline=shop&limit=500"]);
 }
 
 #[tokio::test]

@@ -111,7 +111,7 @@ async fn skipped_automatic_deploy_is_shown_until_its_release_is_deployed() {
         // Ignore the request for the build's first event, which only determines where the search
         // starts.
         asked.retain(|seen| seen.query != "subject=build%2Fb3&limit=1");
-        assert!(asked.iter().all(|seen| seen.query.starts_with("subject=release%2Fshop%4012")));
+        assert!(asked.iter().all(|seen| seen.query.contains("subject=release%2Fshop%4012")));
     }
 }
 

@@ -15,8 +15,7 @@ use crate::{
 use swell_api::{
     page::Listing,
     secret::{
-        RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretScope,
-        SecretView, SetSecret,
+        RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretView, SetSecret,
     },
 };
 use swell_integrations::vault::VaultError;
@@ -87,19 +86,7 @@ pub async fn set(
     Body(mut wanted): Body<SetSecret>,
 ) -> Result<Answer<SecretView>, Problem> {
     guards.fingerprint = guards.fingerprint.map(|digest| app.secrets.blind(digest));
-    let scope = wanted
-        .scope
-        .take()
-        .map(|scope| serde_json::from_value::<SecretScope>(scope.into()))
-        .transpose();
-    let scope = scope.map_err(|error| {
-        Problem::invalid(
-            format!("failed to parse `scope`: {error}"),
-            "`/openapi.json` describes it",
-        )
-    })?;
-
-    let scope = scope.map(Scope::from).map(Box::new);
+    let scope = wanted.scope.take().map(Scope::from).map(Box::new);
     let version = new_version(&app, &wanted).await?;
     let SetSecret { name, environment, why, .. } = wanted;
     let outcome = app

@@ -8,9 +8,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-use reqwest::Url;
-
 use super::guess::{Guess, Project};
+use swell_client::Url;
 
 /// Python code that prints pip's configured index, its default index, and the host that serves the
 /// default index's files.

@@ -4,6 +4,8 @@
 
 use std::{
     collections::BTreeSet,
+    fs::File,
+    os::fd::AsRawFd as _,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -12,26 +14,30 @@ use std::{
 };
 
 use reqwest::{
-    Certificate, Method, RequestBuilder, Response, StatusCode, Url, header::HeaderMap, redirect,
+    Body, Certificate, Method, RequestBuilder, Response, StatusCode, Url, header::ACCEPT, redirect,
 };
+use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio_util::io::ReaderStream;
 
-use super::{
-    failure::{Exit, Failure, Result},
-    output::Output,
+use crate::{
+    answer::Answer,
+    api,
+    error::{ClientError, ErrorKind, Result},
     problem,
+    request::{Parts, Request},
     response::{
-        RETRY_DELAY_MAX, RequestError, Success, TRUST, innermost, no_answer, once, retry_after,
-        stale, unreachable, whole,
+        Download, FailedTry, RETRY_DELAY_MAX, Success, TRUST, innermost, no_answer, once,
+        retry_after, stale, unreachable, whole,
     },
-    retry::Backoff,
+    retry::jittered,
 };
-use swell_system::sockets::is_loopback;
+use swell_system::{backoff::Backoff, sockets::is_loopback};
 
 /// Maximum number of tries of a request per server. With the delays between them, the last try
 /// comes about two seconds after the first. That is short for a user who forgot to start a server,
 /// and long enough for a leader election.
-const TRIES_MAX: u32 = 5;
+pub(crate) const TRIES_MAX: u32 = 5;
 const RETRY_DELAY_FIRST: Duration = Duration::from_millis(150);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connection that takes this long to fail was not refused: nothing answered it.
@@ -52,10 +58,6 @@ const PROBES_MISSED_MAX: u32 = 3;
 /// Timeout for one try of an upload while the server still answers probes. An image pull may take
 /// an hour per layer.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// The page size that the client requests for lists.
-pub const PAGE_ITEMS: usize = 500;
-/// Maximum number of pages read from one list. This is ten times what the largest fleet needs.
-pub const PAGES_MAX: usize = 1000;
 
 /// A client for the servers of one cluster, with one token. It keeps using the same server for as
 /// long as that server answers.
@@ -68,11 +70,14 @@ pub struct Client {
     token: Option<String>,
     timeout: Duration,
     /// Receives the warning about stale answers.
-    output: Arc<Output>,
+    warn: Arc<dyn Fn(String) + Send + Sync>,
     accepts_stale: bool,
     /// The last time at which no server had a fresh answer.
     all_stale_at: Arc<Mutex<Option<Instant>>>,
 }
+
+/// Builds one try of a request for the given server.
+type BuildTry<'a> = &'a (dyn Fn(&Url) -> Result<RequestBuilder> + Sync);
 
 /// The kind of a request, which determines how timeouts, stale answers and failures are handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,51 +89,16 @@ enum RequestKind {
     Upload,
 }
 
-/// Reads a list page by page.
-pub struct Pages<'a> {
-    client: &'a Client,
-    path: &'a [&'a str],
-    query: Vec<(&'a str, String)>,
-    /// Cursor of the next page. `None` for the first page.
-    cursor: Option<String>,
-    is_at_end: bool,
-}
-
-impl Pages<'_> {
-    /// Reads the next page, which has at most `limit` items and may be empty. Returns `None` after
-    /// the last page.
-    pub async fn read(&mut self, limit: usize) -> Result<Option<Vec<Value>>> {
-        if self.is_at_end {
-            return Ok(None);
-        }
-        let mut query = self.query.clone();
-        query.push(("limit", limit.clamp(1, PAGE_ITEMS).to_string()));
-        if let Some(cursor) = &self.cursor {
-            // Later pages of the event log continue from the cursor, no longer from `after`.
-            query.retain(|(name, _)| *name != "after");
-            query.push(("cursor", cursor.clone()));
-        }
-
-        let page = self.client.get(self.path, &query).await?;
-        self.cursor = page["next"].as_str().map(str::to_owned);
-        self.is_at_end = self.cursor.is_none();
-        Ok(Some(page["items"].as_array().cloned().unwrap_or_default()))
-    }
-
-    pub fn is_at_end(&self) -> bool {
-        self.is_at_end
-    }
-}
-
 impl Client {
     /// Creates a client for `servers`, which must not be empty. It trusts the CA certificates in
     /// `authorities`, or the system's if there are none. `timeout` limits each try of a request.
+    /// `warn` receives a sentence when only stale answers are available.
     pub fn new(
         servers: Vec<Url>,
         authorities: Vec<Certificate>,
         token: Option<String>,
         timeout: Duration,
-        output: Arc<Output>,
+        warn: Arc<dyn Fn(String) + Send + Sync>,
     ) -> Result<Self> {
         if let Some(url) = servers
             .iter()
@@ -136,7 +106,8 @@ impl Client {
         {
             let detail =
                 format!("{} is not encrypted, which servers allow only on loopback", shown(url));
-            return Err(Failure::usage(detail).hint("write https:// in place of http://"));
+            return Err(ClientError::new(ErrorKind::Invalid, "usage", detail)
+                .hint("write https:// in place of http://"));
         }
 
         // While a pager blocks the output, HTTP/2 pings would go unanswered and the connection
@@ -154,8 +125,8 @@ impl Client {
             .user_agent(concat!("swell/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|error| {
-                Failure::new(
-                    Exit::Failed,
+                ClientError::new(
+                    ErrorKind::Failed,
                     "client",
                     format!("failed to set up the HTTP client: {}", innermost(&error)),
                 )
@@ -168,7 +139,7 @@ impl Client {
             present: Arc::default(),
             token,
             timeout,
-            output,
+            warn,
             accepts_stale: true,
             all_stale_at: Arc::default(),
         })
@@ -195,131 +166,64 @@ impl Client {
         self.token.is_some()
     }
 
-    /// Sends a GET, with retries. `path` is a list of segments, which may contain any characters.
-    pub async fn get(&self, path: &[&str], query: &[(&str, String)]) -> Result<Value> {
-        self.tries(RequestKind::Read, TRIES_MAX, |server| {
-            Ok(self.request(server, Method::GET, path, query).timeout(self.timeout))
-        })
-        .await
+    /// Sends `request`, with retries. All tries of a change carry the same idempotency key, so the
+    /// change is made once.
+    pub async fn send<T: DeserializeOwned>(&self, request: Request<T>) -> Result<Answer<T>> {
+        Answer::read(self.exchange(&request.parts, TRIES_MAX).await?)
     }
 
-    /// Sends a GET at most once to each server, for callers that poll.
-    pub async fn get_once(&self, path: &[&str]) -> Result<Value> {
-        self.tries(RequestKind::Read, 1, |server| {
-            Ok(self.request(server, Method::GET, path, &[]).timeout(self.timeout))
-        })
-        .await
+    /// Sends `request` at most once to each server, for callers that poll.
+    pub async fn send_once<T: DeserializeOwned>(&self, request: Request<T>) -> Result<Answer<T>> {
+        Answer::read(self.exchange(&request.parts, 1).await?)
     }
 
-    /// Sends a POST, with retries under one idempotency key: the change is made once.
-    pub async fn post(&self, path: &[&str], body: &Value) -> Result<Value> {
-        self.change(path, &[], Some(body)).await
-    }
-
-    /// Sends a POST with `body`, or a DELETE if `body` is `None`.
-    pub async fn change(
+    /// Sends `request` with the bytes of `file` as its body, or with an empty body. A try continues
+    /// for as long as the server answers probes.
+    pub async fn upload<T: DeserializeOwned>(
         &self,
-        path: &[&str],
-        query: &[(&str, String)],
-        body: Option<&Value>,
-    ) -> Result<Value> {
+        request: Request<T>,
+        file: Option<&File>,
+    ) -> Result<Answer<T>> {
+        let parts = Parts { body: None, ..request.parts };
         let key = idempotency_key()?;
-        let request = |server: &Url| match body {
-            Some(body) => self.request(server, Method::POST, path, query).json(body),
-            None => self.request(server, Method::DELETE, path, query),
-        };
-        self.tries(RequestKind::Change, TRIES_MAX, |server| {
-            Ok(request(server).timeout(self.timeout).header("idempotency-key", &key))
-        })
-        .await
-    }
-
-    /// Uploads bytes with a POST. `body` is called once per try. A try continues for as long as the
-    /// server answers probes.
-    pub async fn upload(
-        &self,
-        path: &[&str],
-        query: &[(&str, String)],
-        body: impl Fn() -> Result<reqwest::Body>,
-    ) -> Result<Value> {
-        let key = idempotency_key()?;
-        let request = |server: &Url| {
-            self.request(server, Method::POST, path, query).header("idempotency-key", &key)
-        };
-        self.tries(RequestKind::Upload, TRIES_MAX, |server| {
-            Ok(request(server)
+        let build = |server: &Url| {
+            Ok(self
+                .request(server, &parts)
                 .timeout(UPLOAD_TIMEOUT)
+                .header("idempotency-key", &key)
                 .header("content-type", "application/octet-stream")
-                .body(body()?))
-        })
-        .await
+                .body(upload_body(file)?))
+        };
+        Answer::read(Box::pin(self.tries(RequestKind::Upload, TRIES_MAX, &build)).await?)
     }
 
-    /// All items of a list.
-    pub async fn list_all(&self, path: &[&str], query: &[(&str, String)]) -> Result<Vec<Value>> {
-        self.list(path, query, usize::MAX).await
+    /// Sends a request whose response is a stream. The timeout covers only the response headers, so
+    /// the caller must limit the time for the body.
+    pub async fn download(&self, request: Request<Download>) -> Result<Download> {
+        self.stream_from_any(|server| self.request(server, &request.parts)).await.map(Download)
     }
 
-    /// The first `limit` items of a list, read from as many pages as needed. Fails if that takes
-    /// more than [`PAGES_MAX`] pages.
-    pub async fn list(
-        &self,
-        path: &[&str],
-        query: &[(&str, String)],
-        limit: usize,
-    ) -> Result<Vec<Value>> {
-        if let (items, None) = self.search(path, query, limit, PAGES_MAX).await? {
-            return Ok(items);
-        }
-        let detail = format!("the list /{} does not end after {PAGES_MAX} pages", path.join("/"));
-        Err(Failure::new(Exit::Failed, "list_too_long", detail)
-            .hint("ask for fewer items, with a filter or a lower --limit"))
-    }
-
-    /// Reads up to `limit` items from the first `pages` pages of a list. If those pages have fewer
-    /// items and the list continues, also returns the cursor of the remainder.
-    pub async fn search(
-        &self,
-        path: &[&str],
-        query: &[(&str, String)],
-        limit: usize,
-        pages: usize,
-    ) -> Result<(Vec<Value>, Option<String>)> {
-        let mut items = Vec::new();
-        let mut list = self.pages(path, query);
-        for _ in 0..pages {
-            items.extend(list.read(limit - items.len()).await?.into_iter().flatten());
-            if list.is_at_end() || items.len() >= limit {
-                items.truncate(limit);
-                return Ok((items, None));
-            }
-        }
-        Ok((items, list.cursor))
-    }
-
-    /// Returns a reader for the pages of a list, without sending a request yet.
-    pub fn pages<'a>(&'a self, path: &'a [&'a str], query: &[(&'a str, String)]) -> Pages<'a> {
-        Pages { client: self, path, query: query.to_vec(), cursor: None, is_at_end: false }
-    }
-
-    /// Sends a GET whose response is a stream. The timeout covers only the response headers, so the
-    /// caller must limit the time for the body.
-    pub async fn stream(
-        &self,
-        path: &[&str],
-        query: &[(&str, String)],
-        headers: HeaderMap,
-    ) -> Result<Response> {
+    /// Like `download`, but asks for server-sent events.
+    pub(crate) async fn event_stream(&self, parts: &Parts) -> Result<Response> {
         self.stream_from_any(|server| {
-            self.request(server, Method::GET, path, query).headers(headers.clone())
+            self.request(server, parts).header(ACCEPT, "text/event-stream")
         })
         .await
     }
 
-    /// Like `stream`, but sends a POST. The request must be safe to repeat.
-    pub async fn download(&self, path: &[&str], body: &Value) -> Result<Response> {
-        self.stream_from_any(|server| self.request(server, Method::POST, path, &[]).json(body))
-            .await
+    /// Sends a request at most `rounds` times to each server, and returns the response's JSON.
+    pub(crate) async fn exchange(&self, parts: &Parts, rounds: u32) -> Result<Value> {
+        let is_read = parts.method == Method::GET;
+        let kind = if is_read { RequestKind::Read } else { RequestKind::Change };
+        let key = if is_read { None } else { Some(idempotency_key()?) };
+        let build = |server: &Url| {
+            let request = self.request(server, parts).timeout(self.timeout);
+            Ok(match &key {
+                Some(key) => request.header("idempotency-key", key),
+                None => request,
+            })
+        };
+        Box::pin(self.tries(kind, rounds, &build)).await
     }
 
     async fn stream_from_any(&self, request: impl Fn(&Url) -> RequestBuilder) -> Result<Response> {
@@ -329,7 +233,7 @@ impl Client {
             let server = &self.servers[index];
             let began = Instant::now();
             let failure = match self.open_stream(shown(server), || request(server)).await {
-                Err(failure) if failure.exit() == Exit::Unreachable => failure,
+                Err(failure) if failure.kind == ErrorKind::Unreachable => failure,
                 done => return done,
             };
             self.leave(index);
@@ -383,38 +287,24 @@ impl Client {
             .ok();
     }
 
-    fn request(
-        &self,
-        server: &Url,
-        method: Method,
-        path: &[&str],
-        query: &[(&str, String)],
-    ) -> RequestBuilder {
-        let mut url = server.clone();
-        if let Ok(mut segments) = url.path_segments_mut() {
-            segments.pop_if_empty().extend(path);
-        }
-        if !query.is_empty() {
-            url.query_pairs_mut().extend_pairs(query);
-        }
-        let mut request = self.http.request(method, url);
+    fn request(&self, server: &Url, parts: &Parts) -> RequestBuilder {
+        let url = format!("{}{}", shown(server), parts.target());
+        let mut request = self.http.request(parts.method.clone(), url);
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
+        }
+        if let Some(body) = &parts.body {
+            request = request.json(body);
         }
         request
     }
 
     /// Tries the servers in turn, for at most `rounds` rounds. Backs off only after a round in
     /// which every server failed.
-    async fn tries(
-        &self,
-        kind: RequestKind,
-        rounds: u32,
-        request: impl Fn(&Url) -> Result<RequestBuilder>,
-    ) -> Result<Value> {
+    async fn tries(&self, kind: RequestKind, rounds: u32, request: BuildTry<'_>) -> Result<Value> {
         let mut backoff = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX);
         let mut left = rounds as usize * self.servers.len();
-        let mut answered = None;
+        let mut answered: Option<FailedTry> = None;
         let mut stopped = BTreeSet::new();
         let mut is_in_doubt = false;
         let failure = loop {
@@ -440,7 +330,7 @@ impl Client {
 
             is_in_doubt |= error.is_outcome_unknown && kind != RequestKind::Read;
             // One stopped server does not mean that the others have stopped, so try them all.
-            let is_last_try = if error.failure.code() == "stopped" {
+            let is_last_try = if error.failure.code == "stopped" {
                 stopped.insert(index);
                 stopped.len() == self.servers.len()
             } else {
@@ -458,21 +348,22 @@ impl Client {
             } else {
                 SILENT_AFTER
             };
-            let is_silent =
-                error.failure.code() == "unreachable" && began.elapsed() >= silent_after;
+            let is_silent = error.failure.code == "unreachable" && began.elapsed() >= silent_after;
             if is_silent && !Box::pin(self.is_any_server_there()).await {
                 break error.failure;
             }
 
             // Prefer an earlier server's error response to the less useful "unreachable" of this
             // server.
-            let error: RequestError =
-                answered.take().filter(|_| error.failure.code() == "unreachable").unwrap_or(error);
+            let error = match answered.take() {
+                Some(earlier) if error.failure.code == "unreachable" => earlier,
+                _ => error,
+            };
             if left == 0 {
                 break error.failure;
             }
             if left.is_multiple_of(self.servers.len()) {
-                tokio::time::sleep(backoff.wait().max(error.retry_after)).await;
+                tokio::time::sleep(jittered(backoff.next_delay()).max(error.retry_after)).await;
             } else {
                 answered = Some(error);
             }
@@ -481,7 +372,7 @@ impl Client {
         let failure = self.of_all_servers(failure);
         // If the server refused the change itself, the outcome is known. Had an earlier try
         // succeeded, the idempotency key would have returned that success.
-        if is_in_doubt && !matches!(failure.exit(), Exit::Usage | Exit::Conflict) {
+        if is_in_doubt && !matches!(failure.kind, ErrorKind::Invalid | ErrorKind::Conflict) {
             return Err(failure
                 .and_detail("the request may have taken effect, so check before you repeat it"));
         }
@@ -492,7 +383,7 @@ impl Client {
     async fn is_any_server_there(&self) -> bool {
         let mut probes = tokio::task::JoinSet::new();
         for server in self.servers.iter() {
-            let probe = self.request(server, Method::GET, &["livez"], &[]);
+            let probe = self.request(server, &api::get_liveness().parts);
             probes.spawn(probe.timeout(PROBE_TIMEOUT).send());
         }
 
@@ -505,8 +396,8 @@ impl Client {
     }
 
     /// Adds to the last failure of a request that the other servers were tried too.
-    fn of_all_servers(&self, failure: Failure) -> Failure {
-        if failure.code() != "unreachable" || !self.has_several_servers() {
+    fn of_all_servers(&self, failure: ClientError) -> ClientError {
+        if failure.code != "unreachable" || !self.has_several_servers() {
             return failure;
         }
         failure.and_detail(&format!("none of the {} servers answers", self.servers.len()))
@@ -514,14 +405,14 @@ impl Client {
 
     /// Probes `server`, and returns when it no longer answers. A silent upload does not show that
     /// the server is frozen, because the server may still be working on it.
-    async fn until_frozen(&self, server: &Url) -> RequestError {
+    async fn until_frozen(&self, server: &Url) -> FailedTry {
         let mut missed = 0;
         while missed < PROBES_MISSED_MAX {
             tokio::time::sleep(self.timeout / 2).await;
-            let probe = self.request(server, Method::GET, &["livez"], &[]).timeout(self.timeout);
+            let probe = self.request(server, &api::get_liveness().parts).timeout(self.timeout);
             missed = if probe.send().await.is_ok() { 0 } else { missed + 1 };
         }
-        RequestError {
+        FailedTry {
             failure: no_answer(shown(server), self.timeout),
             retryable: true,
             retry_after: Duration::ZERO,
@@ -531,12 +422,7 @@ impl Client {
 
     /// Asks each other server once for a fresh answer, to replace the `stale` answer of the server
     /// at `index`. If none has one, returns `stale` and prints one warning per outage.
-    async fn fresh_or(
-        &self,
-        stale: Value,
-        index: usize,
-        request: impl Fn(&Url) -> Result<RequestBuilder>,
-    ) -> Result<Value> {
+    async fn fresh_or(&self, stale: Value, index: usize, request: BuildTry<'_>) -> Result<Value> {
         let all_stale_at = *self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner);
         if all_stale_at.is_some_and(|at| at.elapsed() < STALE_ACCEPTED_FOR) {
             return Ok(stale);
@@ -561,26 +447,38 @@ impl Client {
             .replace(Instant::now());
         if before.is_none_or(|at| at.elapsed() >= STALE_WARNED_AGAIN_AFTER) {
             let addr = shown(&self.servers[index]);
-            self.output
-                .warn(format!("{addr} is out of touch with a leader, so this may be out of date; see `swell cluster status`"));
+            let warning =
+                format!("{addr} is out of touch with a leader, so this may be out of date");
+            (self.warn)(format!("{warning}; see `swell cluster status`"));
         }
         Ok(stale)
     }
 }
 
 /// Formats a server's address for display, without a trailing slash.
-pub fn shown(server: &Url) -> &str {
+pub(crate) fn shown(server: &Url) -> &str {
     server.as_str().trim_end_matches('/')
 }
 
 fn idempotency_key() -> Result<String> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| {
-        Failure::new(
-            Exit::Failed,
+        ClientError::new(
+            ErrorKind::Failed,
             "random",
             format!("failed to read random bytes from the system: {error}"),
         )
     })?;
     Ok(hex::encode(bytes))
+}
+
+/// The body for one try of an upload. It reads the file from the start, with its own offset.
+fn upload_body(file: Option<&File>) -> Result<Body> {
+    let Some(file) = file else { return Ok(Body::from("")) };
+    let reopened = File::open(format!("/proc/self/fd/{}", file.as_raw_fd())).map_err(|error| {
+        let detail = format!("failed to open the file to upload: {error}");
+        ClientError::new(ErrorKind::Failed, "io", detail)
+    })?;
+    let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(reopened), 256 << 10);
+    Ok(Body::wrap_stream(chunks))
 }

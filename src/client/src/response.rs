@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use reqwest::{RequestBuilder, Response, StatusCode, header::RETRY_AFTER};
 use serde_json::Value;
 
-use super::{
-    failure::{Exit, Failure},
+use crate::{
+    error::{ClientError, ErrorKind},
     problem,
 };
 
@@ -25,9 +26,21 @@ pub struct Success {
     pub is_stale: bool,
 }
 
+/// A response whose body is read as it arrives, such as a log or an archive.
+pub struct Download(pub(crate) Response);
+
+impl Download {
+    /// The next bytes of the body. `None` at its end.
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, ClientError> {
+        self.0.chunk().await.map_err(|error| {
+            ClientError::new(ErrorKind::Unreachable, "unreachable", error.to_string())
+        })
+    }
+}
+
 /// Why one try of a request failed.
-pub struct RequestError {
-    pub failure: Failure,
+pub struct FailedTry {
+    pub failure: ClientError,
     pub retryable: bool,
     /// The server's `Retry-After`.
     pub retry_after: Duration,
@@ -36,7 +49,7 @@ pub struct RequestError {
 }
 
 /// Sends `request` to the server at `addr`, and reads the answer as JSON.
-pub async fn once(request: RequestBuilder, addr: &str) -> Result<Success, RequestError> {
+pub async fn once(request: RequestBuilder, addr: &str) -> Result<Success, FailedTry> {
     let response = request.send().await.map_err(|error| unreachable(addr, &error))?;
     let status = response.status();
     let retry_after = retry_after(&response);
@@ -47,9 +60,9 @@ pub async fn once(request: RequestBuilder, addr: &str) -> Result<Success, Reques
         let json = if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&body) };
         return json.map(|value| Success { value, is_stale }).map_err(|_| {
             let detail = format!("{addr} sent an answer that is not JSON");
-            let failure = Failure::new(Exit::Failed, "not_json", detail)
+            let failure = ClientError::new(ErrorKind::Failed, "not_json", detail)
                 .hint("check that --addr is the address of a Groundswell server");
-            RequestError {
+            FailedTry {
                 failure,
                 retryable: false,
                 retry_after: Duration::ZERO,
@@ -68,9 +81,9 @@ pub async fn once(request: RequestBuilder, addr: &str) -> Result<Success, Reques
     let failure = problem::failure(status, &body);
 
     // A leader may have appended the change before it lost its majority or stopped.
-    let is_outcome_unknown =
-        status == StatusCode::GATEWAY_TIMEOUT || matches!(failure.code(), "no_leader" | "stopped");
-    Err(RequestError { failure, retryable, retry_after, is_outcome_unknown })
+    let is_outcome_unknown = status == StatusCode::GATEWAY_TIMEOUT
+        || matches!(failure.code.as_str(), "no_leader" | "stopped");
+    Err(FailedTry { failure, retryable, retry_after, is_outcome_unknown })
 }
 
 /// The time that the server asks to wait, up to [`RETRY_DELAY_MAX`].
@@ -100,17 +113,17 @@ pub async fn whole(mut response: Response) -> reqwest::Result<Vec<u8>> {
 
 /// The error for a failed connection. Every change carries an idempotency key, so a request whose
 /// connection broke may be sent again.
-pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
+pub fn unreachable(addr: &str, error: &reqwest::Error) -> FailedTry {
     let cause = innermost(error);
     // Match on the text, because the error's type is hidden inside several layers of `io::Error`.
     if cause.contains("invalid peer certificate") {
-        let failure = Failure::new(
-            Exit::NotAllowed,
+        let failure = ClientError::new(
+            ErrorKind::NotAllowed,
             "untrusted",
             format!("failed to verify {addr}: {cause}"),
         )
         .hint(TRUST);
-        return RequestError {
+        return FailedTry {
             failure,
             retryable: false,
             retry_after: Duration::ZERO,
@@ -123,9 +136,10 @@ pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     } else {
         format!("failed to reach {addr}: {cause}")
     };
-    let failure = Failure::new(Exit::Unreachable, "unreachable", detail).hint(advice(addr));
+    let failure =
+        ClientError::new(ErrorKind::Unreachable, "unreachable", detail).hint(advice(addr));
     let is_outcome_unknown = !error.is_builder() && !error.is_connect();
-    RequestError {
+    FailedTry {
         failure,
         retryable: !error.is_builder(),
         retry_after: Duration::ZERO,
@@ -134,25 +148,20 @@ pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
 }
 
 /// The error for a stale answer that the command cannot use.
-pub fn stale(addr: &str) -> RequestError {
+pub fn stale(addr: &str) -> FailedTry {
     let detail =
         format!("{addr} is out of touch with a leader, and this command needs the current state");
-    let failure = Failure::new(Exit::Unreachable, "no_leader", detail)
+    let failure = ClientError::new(ErrorKind::Unreachable, "no_leader", detail)
         .hint("retry in a few seconds; `swell cluster status` shows the servers");
     // Wait as long as allowed before the retry. A stale answer arrives at once, but an election
     // takes seconds.
-    RequestError {
-        failure,
-        retryable: true,
-        retry_after: RETRY_DELAY_MAX,
-        is_outcome_unknown: false,
-    }
+    FailedTry { failure, retryable: true, retry_after: RETRY_DELAY_MAX, is_outcome_unknown: false }
 }
 
 /// The failure for a server that did not answer in time.
-pub fn no_answer(addr: &str, within: Duration) -> Failure {
-    Failure::new(
-        Exit::Unreachable,
+pub fn no_answer(addr: &str, within: Duration) -> ClientError {
+    ClientError::new(
+        ErrorKind::Unreachable,
         "unreachable",
         format!("{addr} did not answer within {} s", within.as_secs()),
     )

@@ -3,15 +3,17 @@
 
 use std::time::Duration;
 
-use reqwest::header::{ACCEPT, HeaderMap, HeaderValue};
 use serde_json::Value;
 use tokio::{sync::mpsc, task::AbortHandle, time::Instant};
 
-use super::{
+use crate::{
+    api,
     client::Client,
-    failure::{Exit, Failure},
-    retry::Backoff,
+    error::{ClientError, ErrorKind},
+    retry::jittered,
 };
+use swell_api::event::EventQuery;
+use swell_system::backoff::Backoff;
 
 /// How long the server may be silent; it sends a heartbeat every 10 s.
 pub const SILENCE_MAX: Duration = Duration::from_secs(35);
@@ -25,17 +27,18 @@ const ITEMS_MAX: usize = 256;
 /// An event, or a change of the connection.
 #[derive(Debug)]
 pub enum Item {
+    /// The JSON of an `EventView`, which [`crate::Answer::read`] parses.
     Event(Value),
     /// The first connection is established. From now on, no event is missed.
     Begun,
     /// The connection broke; it is being restored.
-    Lost(Failure),
+    Lost(ClientError),
     /// The connection is restored, and no event was missed.
     Back,
     /// The server no longer has the events after the cursor.
     Gap,
     /// Following has ended permanently.
-    End(Failure),
+    End(ClientError),
 }
 
 /// A live stream of events; dropping it closes the connection.
@@ -78,7 +81,10 @@ async fn run(
     let mut lost_at: Option<Instant> = None;
     let mut has_begun = false;
     loop {
-        let failure = match connect(&client, subject.as_deref(), after.as_deref()).await {
+        let query =
+            EventQuery { subject: subject.clone(), after: after.clone(), ..Default::default() };
+        let request = api::list_events(&query);
+        let failure = match client.event_stream(&request.parts).await {
             Ok(response) => {
                 let item = if lost_at.take().is_some() {
                     Some(Item::Back)
@@ -91,7 +97,7 @@ async fn run(
                 {
                     return;
                 }
-                backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+                backoff.reset();
                 match read(response, &mut after, &sender).await {
                     Some(failure) => failure,
                     None => return,
@@ -100,7 +106,7 @@ async fn run(
             Err(failure) => failure,
         };
 
-        if failure.code() == "cursor_too_old" {
+        if failure.code == "cursor_too_old" {
             after = failure.field("cursor").map(str::to_owned);
             if sender.send(Item::Gap).await.is_err() {
                 return;
@@ -109,29 +115,16 @@ async fn run(
         }
 
         let since = *lost_at.get_or_insert_with(Instant::now);
-        let item = match failure.exit() {
-            Exit::Unreachable if since.elapsed() < AWAY_MAX => Item::Lost(failure),
+        let item = match failure.kind {
+            ErrorKind::Unreachable if since.elapsed() < AWAY_MAX => Item::Lost(failure),
             _ => Item::End(failure),
         };
         let ends = matches!(item, Item::End(_));
         if sender.send(item).await.is_err() || ends {
             return;
         }
-        tokio::time::sleep(backoff.wait()).await;
+        tokio::time::sleep(jittered(backoff.next_delay())).await;
     }
-}
-
-async fn connect(
-    client: &Client,
-    subject: Option<&str>,
-    after: Option<&str>,
-) -> Result<reqwest::Response, Failure> {
-    let mut headers = HeaderMap::new();
-    headers.insert(ACCEPT, HeaderValue::from_static("text/event-stream"));
-    let mut query = Vec::new();
-    query.extend(subject.map(|subject| ("subject", subject.to_owned())));
-    query.extend(after.map(|after| ("after", after.to_owned())));
-    client.stream(&["v1", "events"], &query, headers).await
 }
 
 /// Reads until the connection ends, and returns the reason. Returns `None` if the receiver was
@@ -140,10 +133,10 @@ async fn read(
     mut response: reqwest::Response,
     after: &mut Option<String>,
     sender: &mpsc::Sender<Item>,
-) -> Option<Failure> {
+) -> Option<ClientError> {
     let lost = |why: &str| {
-        Failure::new(
-            Exit::Unreachable,
+        ClientError::new(
+            ErrorKind::Unreachable,
             "unreachable",
             format!("the connection to the server was lost: {why}"),
         )
@@ -167,7 +160,7 @@ async fn read(
                     .unwrap_or_default();
                 return Some(problem.map_or_else(
                     || lost(&frame.data),
-                    |problem| super::problem::of_problem(status, problem),
+                    |problem| crate::problem::of_problem(status, problem),
                 ));
             }
 
