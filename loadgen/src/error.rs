@@ -35,7 +35,7 @@ pub enum Error {
     },
     /// A message of another protocol, or an answer that is not JSON.
     #[error(
-        "failed to read a message of {server}: {what}; build generator and server from the same commit"
+        "failed to parse a message from {server}: {what}; build generator and server from the same commit"
     )]
     Message {
         /// Address of the server.
@@ -44,7 +44,7 @@ pub enum Error {
         what: String,
     },
     /// An HTTP request failed on the way.
-    #[error("request to {server} broke: {source}")]
+    #[error("request to {server} failed: {source}")]
     Http {
         /// Address of the server.
         server: SocketAddr,

@@ -55,8 +55,10 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
         let mut body = answer.into_body();
         let mut at_line_start = true;
         loop {
-            let timed_out =
-                |_| Error::TimedOut { doing: format!("hearing from {server}"), limit: SILENCE_MAX };
+            let timed_out = |_| Error::TimedOut {
+                doing: format!("waiting for events from {server}"),
+                limit: SILENCE_MAX,
+            };
             let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(timed_out)? else {
                 return Ok(());
             };

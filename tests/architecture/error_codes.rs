@@ -27,6 +27,7 @@ const MEANINGS: &str = "src/api/error_codes.toml";
 const TABLES: &[(&str, &str)] = &[
     ("src/cli/", "command_line"),
     ("src/client/", "command_line"),
+    ("src/client/", "command_line"),
     ("src/model/pipeline-file/src/", "pipeline_file"),
     ("src/", "api"),
 ];
@@ -36,6 +37,7 @@ const TABLES: &[(&str, &str)] = &[
 const TAKERS: &[(&str, &str, usize)] = &[
     ("api", "Problem::new", 2),
     ("command_line", "Failure::new", 1),
+    ("command_line", "ClientError::new", 1),
     ("command_line", "locally", 1),
     ("pipeline_file", "add", 2),
     ("pipeline_file", "diagnostic", 2),
@@ -47,7 +49,7 @@ const TAKERS: &[(&str, &str, usize)] = &[
 const HOLDERS: &[&str] = &["Diagnostic", "Rejected"];
 
 /// The file that converts a server's errors into errors of the command line.
-const PASSES_ON: &str = "src/cli/src/problem.rs";
+const PASSES_ON: &str = "src/client/src/problem.rs";
 
 type Arguments = Punctuated<Expr, syn::Token![,]>;
 

@@ -7,6 +7,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod api_paths;
 mod circles;
 mod circles_known;
 mod docs;
@@ -32,6 +33,7 @@ use workspace::Workspace;
 /// The rules that read source code. One test applies them all, since parsing takes longer than any
 /// rule.
 const SOURCE_RULES: &[fn(&Workspace) -> Vec<Violation>] = &[
+    api_paths::spelled_by_hand,
     circles::circles,
     docs::undocumented,
     error_codes::unexplained,

@@ -245,8 +245,10 @@ fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values
         if let Some(key) =
             ["token_file", "ca_file"].into_iter().find(|key| values.contains_key(*key))
         {
-            let detail =
-                format!("`{}` sets `{key}`, which a project must not choose", path.display());
+            let detail = format!(
+                "`{}` sets `{key}`, which is not allowed in a project file",
+                path.display()
+            );
             return Err(Failure::usage(detail)
                 .hint(format!("move `{key}` to your user configuration file")));
         }

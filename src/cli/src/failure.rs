@@ -106,7 +106,8 @@ impl Failure {
     /// Marks this as a failure of the wait only. The message then says that the change, described
     /// by the clause `made`, has taken effect.
     pub fn after_change(mut self, made: &str) -> Self {
-        self.0.detail = format!("{made}, but waiting for the end failed: {}", self.0.detail);
+        self.0.detail =
+            format!("{made}, but the command could not wait for the result: {}", self.0.detail);
         self
     }
 

@@ -51,7 +51,11 @@ impl Interrupt {
             _ = terminate.recv() => {}
             done = work => return done,
         }
-        Err(Failure::new(Exit::Failed, "interrupted", "the command was interrupted before its end"))
+        Err(Failure::new(
+            Exit::Failed,
+            "interrupted",
+            "the command was interrupted before it finished",
+        ))
     }
 
     /// Acts as if the user had pressed Ctrl-C.

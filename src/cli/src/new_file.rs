@@ -54,7 +54,10 @@ impl<'a> NewFile<'a> {
         let mut size = 0;
         loop {
             let Ok(Ok(chunk)) = tokio::time::timeout(STALL_MAX, response.chunk()).await else {
-                let detail = format!("the {what} broke off after {}", human::bytes(size));
+                let detail = format!(
+                    "the download of the {what} was interrupted after {}",
+                    human::bytes(size)
+                );
                 return Err(Failure::new(Exit::Failed, "incomplete", detail)
                     .hint("the server's log says why; try again"));
             };

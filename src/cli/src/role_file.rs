@@ -63,8 +63,9 @@ impl RoleFile {
         let flags = flags(&command, role);
         let tables = flagless_keys(role);
         let beside = ["listen", "service"].into_iter().find(|key| self.table.contains_key(*key));
-        if let Some(key) =
-            beside.filter(|_| role == "gateway" && self.table.contains_key("listener"))
+        if let Some(key) = beside
+            && role == "gateway"
+            && self.table.contains_key("listener")
         {
             let failure = wrong(
                 &self.path,

@@ -19,9 +19,12 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Fetches the certificate of the cluster's CA. Uses the first of `servers` that proves that the CA
 /// with this hash issued its certificate.
 pub async fn fetch_authority(servers: &[Url], hash: Digest, token: &str) -> Result<String> {
-    let mut failure =
-        ClientError::new(ErrorKind::Invalid, "usage", "--ca-hash is for a server with TLS")
-            .hint("write --addr https://HOST:PORT");
+    let mut failure = ClientError::new(
+        ErrorKind::Invalid,
+        "usage",
+        "--ca-hash needs a server address that begins with https://",
+    )
+    .hint("write --addr https://HOST:PORT");
     for server in servers.iter().filter(|server| server.scheme() == "https") {
         let detail = match fetch_from(server, hash, token).await {
             Ok(authority) => return Ok(authority.certificate),

@@ -398,75 +398,138 @@ impl Rejection {
             Rejection::NotFound(Subject::Token(_)) => "`swell token ls` lists them".into(),
             Rejection::NotFound(Subject::Secret(_)) => "`swell secret ls` lists them".into(),
             Rejection::Secret(rejection) => rejection.hint(),
-Rejection::Task(rejection) => rejection.hint(),
+            Rejection::Task(rejection) => rejection.hint(),
             Rejection::Placement(rejection) => rejection.hint(),
             Rejection::Restore(rejection) => rejection.hint(),
-Rejection::Protection(rejection) => rejection.hint(),
+            Rejection::Protection(rejection) => rejection.hint(),
             Rejection::Identity(rejection) => rejection.hint(),
-            Rejection::TokenRevoked(_) => "an administrator makes a new one with `swell token create`".into(),
-            Rejection::NotFound(Subject::Environment(_)) => "`swell env ls` lists them; `swell env create` makes one".into(),
+            Rejection::TokenRevoked(_) => {
+                "an administrator makes a new one with `swell token create`".into()
+            }
+            Rejection::NotFound(Subject::Environment(_)) => {
+                "`swell env ls` lists them; `swell env create` makes one".into()
+            }
             Rejection::NotFound(Subject::Certificate(_)) => "`swell cert ls` lists them".into(),
             Rejection::NotFound(Subject::Image(_)) => "`swell image ls` lists them".into(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
-            Rejection::NotFound(Subject::Repository(_)) => "`swell repo ls` lists them; `swell repo create` makes one".into(),
+            Rejection::NotFound(Subject::Repository(_)) => {
+                "`swell repo ls` lists them; `swell repo create` makes one".into()
+            }
             Rejection::NotFound(Subject::Runner(_)) => "`swell runner ls` lists them".into(),
             Rejection::NotFound(Subject::Gateway(_)) => "`swell gateway ls` lists them".into(),
             Rejection::GatewayConnected(_) => "stop the gateway, or revoke its token".into(),
-Rejection::NotFound(Subject::Task(_)) => "`swell task ls PIPELINE` lists the runs that are kept".into(),
-            Rejection::NotFound(_) => "`swell status` and `swell history` list what there is".into(),
+            Rejection::NotFound(Subject::Task(_)) => {
+                "`swell task ls PIPELINE` lists the runs that are kept".into()
+            }
+            Rejection::NotFound(_) => {
+                "`swell status` and `swell history` list what there is".into()
+            }
             Rejection::Exists(_) => "choose another name, or use the existing one".into(),
             Rejection::Invalid { .. } => "correct the value and try again".into(),
             Rejection::Archive(_) => "nothing: the leader's archiver tries again".into(),
-            Rejection::RunnerInUse(runner) => format!("run `swell runner drain {}`, then stop the runner", id_of(runner)),
-            Rejection::Illegal { subject, .. } => format!("`swell status {}` shows where it is", id_of(subject)),
-            Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) =>
-                "nothing: the new leader or attempt continues the work".into(),
+            Rejection::RunnerInUse(runner) => {
+                format!("run `swell runner drain {}`, then stop the runner", id_of(runner))
+            }
+            Rejection::Illegal { subject, .. } => {
+                format!("`swell status {}` shows where it is", id_of(subject))
+            }
+            Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) => {
+                "nothing: the new leader or attempt continues the work".into()
+            }
             Rejection::Server(rejection) => rejection.hint(),
-            Rejection::RevisionChanged { .. } =>
-                "check the current state, then repeat the command if it still applies".into(),
-            Rejection::IdempotencyKeyReused => "a key is for one request and its retries: choose a new one, such as a UUID".into(),
+            Rejection::RevisionChanged { .. } => {
+                "check the current state, then repeat the command if it still applies".into()
+            }
+            Rejection::IdempotencyKeyReused => {
+                "a key is for one request and its retries: choose a new one, such as a UUID".into()
+            }
             Rejection::RefMoved { .. } => "fetch, merge or rebase, and push again".into(),
             Rejection::ProtectedBranch { repository, pattern, .. } => {
-                format!("undo commits with `git revert`, or ask an administrator for `swell repo unprotect {repository} '{pattern}'`")
+                format!(
+                    "undo commits with `git revert`, or ask an administrator for `swell repo \
+                 unprotect {repository} '{pattern}'`"
+                )
             }
             Rejection::NewerRelease { release, .. } => {
-                format!("nothing, or deploy the older one: `swell deploy {} --release RELEASE`", release.pipeline)
+                format!(
+                    "nothing, or deploy the older one: `swell deploy {} --release RELEASE`",
+                    release.pipeline
+                )
             }
-Rejection::Held { holder: Subject::Task(id), .. } => format!("see `swell task show {id}`; then wait, or end it with `swell task cancel {id}`"),
-            Rejection::Held { holder, .. } => format!("wait for {} or stop it: `swell abort {}`", id_of(holder), id_of(holder)),
+            Rejection::Held { holder: Subject::Task(id), .. } => format!(
+                "see `swell task show {id}`; then wait, or end it with `swell task cancel {id}`"
+            ),
+            Rejection::Held { holder, .. } => {
+                format!("wait for {} or stop it: `swell abort {}`", id_of(holder), id_of(holder))
+            }
             Rejection::AwaitsUpgrade => "upgrade them first; `swell status` lists them".into(),
             Rejection::Restarting { .. } => "wait for its end: `swell status --watch`".into(),
             Rejection::Quarantined { release, environment, .. } => {
-                format!("deploy another release, or allow it again: `swell env unquarantine {} {release}`", id_of(environment))
+                format!(
+                    "deploy another release, or allow it again: `swell env unquarantine {} {release}`",
+                    id_of(environment)
+                )
             }
-            Rejection::Frozen(environment) => format!("wait, or unfreeze it: `swell env unfreeze {}`", id_of(environment)),
+            Rejection::Frozen(environment) => {
+                format!("wait, or unfreeze it: `swell env unfreeze {}`", id_of(environment))
+            }
             Rejection::NeedsForce { rollout, .. } => {
                 format!(
                     "see `swell why {rollout}`; to continue anyway: `swell promote {rollout} \
-                     --force --why TEXT`")
+                     --force --why TEXT`"
+                )
             }
-            Rejection::NeedsBuild(_) => "commit the file and push it: such a change takes a build".into(),
-            Rejection::NotStable { .. } => "see what runs with `swell status`, then repeat the command if it still applies".into(),
-            Rejection::NoFormerRelease(_) =>
+            Rejection::NeedsBuild(_) => {
+                "commit the file and push it: such a change takes a build".into()
+            }
+            Rejection::NotStable { .. } => {
+                "see what runs with `swell status`, then repeat the command if it still applies"
+                    .into()
+            }
+            Rejection::NoFormerRelease(_) => {
                 "name a release with --to (`swell history` lists them); to stop a first deploy \
-                 that is still running, use `swell abort`".into(),
-            Rejection::NoTargets(_) => {
-                "start an agent whose labels match, or uncordon a target: `swell env show` prints the selector, `swell fleet ls` the targets".into()
+                 that is still running, use `swell abort`"
+                    .into()
             }
-            Rejection::PlanChanged { .. } => "look at the new plan with `swell plan` and deploy with its hash".into(),
+            Rejection::NoTargets(_) => {
+                "start an agent whose labels match, or uncordon a target: `swell env show` \
+                 prints the selector, `swell fleet ls` the targets"
+                    .into()
+            }
+            Rejection::PlanChanged { .. } => {
+                "look at the new plan with `swell plan` and deploy with its hash".into()
+            }
             Rejection::PlanOutdated(_) => "nothing: the leader plans it again".into(),
             Rejection::ClockUnsteady => {
-                "correct the leader's clock if it is wrong; else nothing: its time is adopted once it has been ahead for long enough".into()
+                "correct the leader's clock if it is wrong; else nothing: its time is adopted \
+                 once it has been ahead for long enough"
+                    .into()
             }
-            Rejection::ConcurrencyReached { .. } => "nothing: it is assigned when a running build of its pipeline has ended".into(),
-            Rejection::TooManyUnavailable { .. } => "nothing: the rollout goes on when targets are back".into(),
-            Rejection::TooManyOpenBuilds { .. } => "wait until some have ended, or cancel some with `swell abort BUILD`".into(),
-            Rejection::TooManyRecords { .. } => "remove some of them; if there should be so many, report it as a defect".into(),
+            Rejection::ConcurrencyReached { .. } => {
+                "nothing: it is assigned when a running build of its pipeline has ended".into()
+            }
+            Rejection::TooManyUnavailable { .. } => {
+                "nothing: the rollout goes on when targets are back".into()
+            }
+            Rejection::TooManyOpenBuilds { .. } => {
+                "wait until some have ended, or cancel some with `swell abort BUILD`".into()
+            }
+            Rejection::TooManyRecords { .. } => {
+                "remove some of them; if there should be so many, report it as a defect".into()
+            }
             Rejection::AgentConnected(target) => {
-                format!("stop its agent first; its instances keep running, unless `swell fleet drain {}` stopped them", id_of(target))
+                format!(
+                    "stop its agent first; its instances keep running, unless `swell fleet drain \
+                 {}` stopped them",
+                    id_of(target)
+                )
             }
             Rejection::NotCordoned(target) => {
-                format!("cordon it first with `swell fleet cordon {} --why TEXT`, or wait until it is lost", id_of(target))
+                format!(
+                    "cordon it first with `swell fleet cordon {} --why TEXT`, or wait until it is \
+                 lost",
+                    id_of(target)
+                )
             }
             Rejection::Needed { .. } => "remove what needs it first".into(),
             Rejection::InUse { blockers, .. } => joined(blockers, Blocker::hint),
@@ -477,9 +540,17 @@ Rejection::Held { holder: Subject::Task(id), .. } => format!("see `swell task sh
                  `swell fleet rm {}`",
                 id_of(holder)
             ),
-            Rejection::NoFreePorts { .. } => "give its agent a wider range with --ports; a rollout can also go without it once it is cordoned".into(),
-            Rejection::FixedPortInRange { .. } => "choose a port outside the range, or `auto`".into(),
-            Rejection::AlreadyDeployed { .. } => "nothing, or name another release with --to: `swell history` lists them".into(),
+            Rejection::NoFreePorts { .. } => {
+                "give its agent a wider range with --ports; a rollout can also go without it \
+                 once it is cordoned"
+                    .into()
+            }
+            Rejection::FixedPortInRange { .. } => {
+                "choose a port outside the range, or `auto`".into()
+            }
+            Rejection::AlreadyDeployed { .. } => {
+                "nothing, or name another release with --to: `swell history` lists them".into()
+            }
             Rejection::NeverRan { release, .. } => {
                 format!("deploy it: `swell deploy {} --release {release}`", release.pipeline)
             }

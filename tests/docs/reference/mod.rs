@@ -4,6 +4,7 @@
 //! Each module makes one page, as a list of Markdown blocks. No module may keep its own list of
 //! entries or of their meanings.
 
+mod api;
 mod commands;
 mod errors;
 mod events;
@@ -64,6 +65,11 @@ fn page_of_metrics_is_current() {
 #[test]
 fn page_of_events_is_current() {
     check("events.md", &events::page());
+}
+
+#[test]
+fn page_of_the_api_is_current() {
+    check("api.md", &api::page());
 }
 
 #[test]

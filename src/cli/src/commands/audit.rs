@@ -45,13 +45,21 @@ pub enum AuditCommand {
     Verify {
         /// Checkpoint printed by an earlier run; fail unless the chain still contains it
         #[arg(long, value_name = "SEQ@HASH", value_parser = checkpoint)]
-        checkpoint: Option<(EventSeq, Digest)>,
+        checkpoint: Option<Checkpoint>,
     },
 }
 
-fn checkpoint(text: &str) -> Result<(EventSeq, Digest), String> {
-    let parsed =
-        text.split_once('@').and_then(|(seq, hash)| seq.parse().ok().zip(hash.parse().ok()));
+/// An event, and the hash that the chain had at that event.
+#[derive(Debug, Clone, Copy)]
+pub struct Checkpoint {
+    seq: EventSeq,
+    hash: Digest,
+}
+
+fn checkpoint(text: &str) -> Result<Checkpoint, String> {
+    let parsed = text.split_once('@').and_then(|(seq, hash)| {
+        Some(Checkpoint { seq: seq.parse().ok()?, hash: hash.parse().ok()? })
+    });
     parsed.ok_or_else(|| {
         "write it as `swell audit verify` printed it, such as 120.3@sha256:…".to_owned()
     })
@@ -135,11 +143,7 @@ fn row(context: &Context, event: EventView) -> [String; 9] {
 
 /// Verifies that the chain leads from the first event, through the checkpoint `earlier`, to the
 /// head hash in the server's state.
-async fn verify(
-    context: &Context,
-    client: &Client,
-    earlier: Option<(EventSeq, Digest)>,
-) -> Result<()> {
+async fn verify(context: &Context, client: &Client, earlier: Option<Checkpoint>) -> Result<()> {
     let broken = |detail: String| {
         Failure::new(Exit::Failed, "chain_broken", format!("the chain of events is broken: {detail}")).hint(
             "events were changed or lost, or a backup was restored; keep the server's data directory, and compare with an export",
@@ -153,7 +157,8 @@ async fn verify(
     }
 
     let cluster = client.send(api::get_cluster()).await?.view;
-    let earlier = earlier.map(|(seq, hash)| (seq.to_string(), hash.to_string(), "the checkpoint"));
+    let earlier = earlier
+        .map(|Checkpoint { seq, hash }| (seq.to_string(), hash.to_string(), "the checkpoint"));
     let mut at = EventSeq::default().to_string();
     let mut head = Digest::default().to_string();
     let mut count = 0;
@@ -167,11 +172,13 @@ async fn verify(
                 return Err(broken(format!("{source} names the event {goal}, which is missing")));
             }
             if part.previous != head {
-                return Err(broken(format!("the event after {at} does not follow it")));
+                return Err(broken(format!(
+                    "the event after {at} has the wrong hash of its predecessor"
+                )));
             }
             head = part.head.ok_or_else(|| {
                 broken(format!(
-                    "event {} does not follow the one before it",
+                    "event {} has the wrong hash of its predecessor",
                     or_dash(part.broken_at)
                 ))
             })?;

@@ -134,7 +134,7 @@ async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> 
     let mut recipients = Vec::new();
     for path in to {
         let text = fs::read_to_string(path).map_err(|error| file_error("read", path, &error))?;
-        let wrong = Failure::usage(format!("`{}` is no file of public keys", path.display()));
+        let wrong = Failure::usage(format!("`{}` is not a file of public keys", path.display()));
         recipients.extend(
             recipients_in(&text)
                 .ok_or(wrong.hint("name the .pub file that `swell backup keygen` wrote"))?,
@@ -183,7 +183,7 @@ async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Resu
             "the backup can be restored, but the cluster at {} has no record of creating it",
             client.addr()
         );
-        let hint = "it is of another cluster, from before a restore, or forged; create a new one";
+        let hint = "the backup is from another cluster, from before a restore, or forged; create a new one";
         return Err(Failure::new(Exit::Failed, "unknown_backup", detail).hint(hint));
     }
 

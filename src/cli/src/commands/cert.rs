@@ -149,6 +149,6 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<Answer
         }
         answer = client.send(api::get_certificate(args.host.as_str())).await?;
     }
-    Err(Failure::new(Exit::Failed, "order_pending", "the order still waits for its turn")
-        .hint("`swell cert ls` shows its end"))
+    Err(Failure::new(Exit::Failed, "order_pending", "the order of the certificate is still queued")
+        .hint("`swell cert ls` shows the result later"))
 }

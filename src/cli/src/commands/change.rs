@@ -218,7 +218,8 @@ impl<'a> Change<'a> {
             )
             .await;
             let ended = waited.map_err(|_| {
-                let detail = format!("{said}, but something is still left after {}", flags.timeout);
+                let detail =
+                    format!("{said}, but its cleanup has not finished after {}", flags.timeout);
                 Failure::new(Exit::TimedOut, "timed_out", detail)
                     .hint("the work continues; `swell status` shows replacements that do not start")
             })?;

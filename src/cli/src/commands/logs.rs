@@ -61,7 +61,7 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
     let is_excerpt = args.excerpt.errors || args.excerpt.search.is_some();
     if is_excerpt && ResourceKind::of(&args.id) != Some(ResourceKind::Build) {
         let failure = Failure::usage(format!(
-            "--errors and --search are for builds, and `{}` is none",
+            "--errors and --search are for builds, but `{}` is not a build",
             args.id
         ));
         return Err(failure.hint("write an id such as b42"));
@@ -108,8 +108,11 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
 
 async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Result<Exit> {
     if args.attempt.is_some() {
-        return Err(Failure::usage(format!("--attempt is for builds, and `{}` is none", args.id))
-            .hint("write an id such as b42"));
+        return Err(Failure::usage(format!(
+            "--attempt is for builds, but `{}` is not a build",
+            args.id
+        ))
+        .hint("write an id such as b42"));
     }
 
     let (pipeline, service) = args.id.split_once('/').unwrap_or((&args.id, ""));

@@ -28,7 +28,9 @@ pub struct ServerRemovalArgs {
 pub async fn leave(context: &Context, args: ServerRemovalArgs) -> Result<Exit> {
     let client = context.client()?;
     if client.has_several_servers() {
-        let failure = Failure::usage("the address names several servers, and only one is to leave");
+        let failure = Failure::usage(
+            "several servers are configured, so it is unclear which one should leave",
+        );
         return Err(failure.hint("give one with --addr, or run `swell cluster remove NAME`"));
     }
     let cluster = client.send_once(api::get_cluster()).await?.view;

@@ -74,7 +74,7 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
         }
         RestartState::Superseded => Exit::Conflict,
         RestartState::Failed => {
-            let hint = "the restart has stopped; mend or cordon the targets that failed, and restart again";
+            let hint = "the restart has stopped; repair or cordon the targets that failed, and restart again";
             context.output.error_line(health::explanation(&deployment, context.now_ms()) + hint);
             Exit::Failed
         }

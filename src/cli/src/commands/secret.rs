@@ -245,7 +245,10 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
     let source: Box<dyn Read> = match file {
         Some(file) => Box::new(File::open(file).map_err(failed)?),
         None if io::stdin().is_terminal() => {
-            return Err(Failure::usage("a value that is typed would be shown").hint(hint));
+            return Err(Failure::usage(
+                "a secret cannot be typed here, because the terminal would show it",
+            )
+            .hint(hint));
         }
         None => Box::new(io::stdin()),
     };
@@ -257,7 +260,9 @@ fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
 
     let value = without_line_ending(&bytes);
     if value.is_empty() && file.is_none() {
-        return Err(Failure::usage("standard input has no value").hint(hint));
+        return Err(
+            Failure::usage("standard input is empty, so the secret would have no value").hint(hint)
+        );
     }
     Ok(value.to_vec())
 }
@@ -378,7 +383,7 @@ fn check_rotation(before: &SecretView, args: &ValueArgs, following: &FollowArgs)
         && before.entries.iter().all(|entry| entry.environment.is_some())
     {
         return Err(Failure::usage(format!(
-            "secret {} has a value for each environment",
+            "secret {} has no general value, only values for single environments",
             args.name
         ))
         .hint("name one with --env"));
@@ -386,7 +391,10 @@ fn check_rotation(before: &SecretView, args: &ValueArgs, following: &FollowArgs)
 
     let expected = to_rotate(before, args, !args.keep_value);
     if following.detach && expected.len() > 1 {
-        let detail = format!("--detach cannot roll out one after the other: {}", listed(&expected));
+        let detail = format!(
+            "--detach can start only one rollout, but the secret is used by: {}",
+            listed(&expected)
+        );
         return Err(Failure::usage(detail).hint("leave out --detach; nothing was changed"));
     }
     Ok(())

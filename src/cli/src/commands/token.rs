@@ -196,7 +196,7 @@ async fn change(
     request: impl Fn(&str) -> Request<TokenView>,
 ) -> Result<Vec<Answer<TokenView>>> {
     if args.selection.token.is_none() && args.selection.role.is_none() {
-        return Err(Failure::usage(format!("no token to {verb} is named"))
+        return Err(Failure::usage(format!("the command does not say which token to {verb}"))
             .hint("give its id, the name of its holder, or --role"));
     }
 
@@ -217,7 +217,11 @@ async fn change(
         let hint = format!(
             "give the id of one (`swell token ls` lists them), or {verb} them all with --all"
         );
-        return Err(Failure::usage(format!("{} tokens are selected", tokens.len())).hint(hint));
+        return Err(Failure::usage(format!(
+            "{} tokens match, but --all was not given",
+            tokens.len()
+        ))
+        .hint(hint));
     }
 
     // Change the caller's own token last. Once it is revoked, no further request would succeed.

@@ -63,7 +63,7 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
     let folder = File::open(program.with_file_name(".")).map_err(failed)?;
     folder
         .try_lock()
-        .map_err(|_| Failure::new(Exit::Conflict, "upgrading", "another upgrade is under way"))?;
+        .map_err(|_| Failure::new(Exit::Conflict, "upgrading", "another upgrade is running"))?;
 
     let from = version_of(&program).await.unwrap_or_else(|_| "unknown".to_owned());
     let (source, to) = if let Some(bundle) = &args.bundle {
@@ -126,8 +126,10 @@ async fn stage(
             .map(|version| Version { build: BuildMetadata::EMPTY, ..version })
     };
     match version_min.filter(|present| order(&version) < order(present)) {
-        Some(present) => Err(Failure::usage(format!("{version} is older than {present}"))
-            .hint("add --allow-older if you mean it")),
+        Some(present) => Err(Failure::usage(format!(
+            "the bundle's version {version} is older than the installed {present}"
+        ))
+        .hint("add --allow-older if you mean it")),
         None => Ok(version),
     }
 }

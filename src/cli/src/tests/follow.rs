@@ -21,7 +21,9 @@ fn rollout(state: &str, more: Value) -> Value {
         ],
     });
 
-    if let (Value::Object(fields), Value::Object(more)) = (&mut rollout, more) {
+    if let Value::Object(fields) = &mut rollout
+        && let Value::Object(more) = more
+    {
         fields.extend(more);
     }
     rollout
@@ -352,8 +354,8 @@ async fn rollout_is_read_on_its_events_only() {
     .await;
 
     let running = typed(&server.addr, DEPLOY).pace(|pace| {
-        (pace.poll_every, pace.retry_every) =
-            (Duration::from_secs(3600), Duration::from_secs(3600));
+        pace.poll_every = Duration::from_secs(3600);
+        pace.retry_every = Duration::from_secs(3600);
         pace.heartbeat_every = Duration::from_millis(5);
     });
     let err = running.err();

@@ -28,8 +28,8 @@ const FIGURES: &str = "r7 at 5% of the traffic, shop@5: 23 requests, 11 failed (
 async fn followed_bake_is_polled_without_events_and_logs_its_figures_seldom() {
     let server = answering(vec![("/v1/rollouts/r7", baking())]).await;
     let running = typed(&server.addr, &["status", "r7", "--watch"]).pace(|pace| {
-        (pace.poll_every, pace.heartbeat_every) =
-            (Duration::from_secs(3600), Duration::from_secs(3600));
+        pace.poll_every = Duration::from_secs(3600);
+        pace.heartbeat_every = Duration::from_secs(3600);
     });
     let context = running.context.clone();
     let end = tokio::spawn(running.run());

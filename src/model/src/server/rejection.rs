@@ -80,26 +80,40 @@ impl ServerRejection {
     /// A hint on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
-            Self::Unknown(_) | Self::WrongState { .. } | Self::CannotLead(_) | Self::NoSuccessor => {
+            Self::Unknown(_)
+            | Self::WrongState { .. }
+            | Self::CannotLead(_)
+            | Self::NoSuccessor => {
                 "`swell cluster status` shows the servers and what is wrong with each".into()
             }
             Self::Taken { holder, .. } => format!(
-                "if this server replaces that one, run `swell cluster remove {holder}` first; else give it another --name or --peer-advertise"
+                "if this server replaces that one, run `swell cluster remove {holder}` first; \
+                 else give it another --name or --peer-advertise"
             ),
             Self::TooMany(_) => "remove one first with `swell cluster remove`".into(),
             Self::Loopback { .. } => {
-                "start the one on loopback with a --listen or --peer-listen that other machines reach".into()
-            }
-            Self::LastVoter(_) => "join another server first: `swell cluster token --role server`".into(),
-            Self::MajorityAtRisk { .. } => {
-                "bring those servers back or remove them first; with --force the cluster takes no change until they are back"
+                "start the one on loopback with a --listen or --peer-listen that other \
+                 machines reach"
                     .into()
             }
-            Self::LevelUnsupported { level, .. } => format!("run a version there that supports level {level}"),
-            Self::LevelLowered(_) =>
-                "to go back, restore a backup from before the level was raised".into(),
+            Self::LastVoter(_) => {
+                "join another server first: `swell cluster token --role server`".into()
+            }
+            Self::MajorityAtRisk { .. } => {
+                "bring those servers back or remove them first; with --force the cluster takes \
+                 no change until they are back"
+                    .into()
+            }
+            Self::LevelUnsupported { level, .. } => {
+                format!("run a version there that supports level {level}")
+            }
+            Self::LevelLowered(_) => {
+                "to go back, restore a backup from before the level was raised".into()
+            }
             Self::LevelTooLow { needed, .. } => {
-                format!("upgrade all servers, then run `swell cluster raise-feature-level {needed}`")
+                format!(
+                    "upgrade all servers, then run `swell cluster raise-feature-level {needed}`"
+                )
             }
         }
     }

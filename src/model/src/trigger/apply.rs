@@ -68,7 +68,7 @@ pub(crate) fn apply<T: Tables>(
                 trigger.default_ref = default_ref.clone();
                 trigger.poll_failure = None;
                 trigger.pull_requests_after =
-                    if trigger.settings.forks { pull_requests_after } else { None };
+                    if trigger.settings.forks { *pull_requests_after } else { None };
             })
         }
         TriggerAction::RecordPollFailure { pipeline, why } => {

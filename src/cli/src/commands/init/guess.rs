@@ -120,11 +120,14 @@ impl Project<'_> {
         };
         let paths: Vec<String> =
             names.into_iter().filter(is_own).map(|name| format!("{folder}{name}")).collect();
-        let below = paths
-            .iter()
-            .filter(|_| depth > 0)
-            .flat_map(|path| self.files(&format!("{path}/"), ending, depth - 1));
-        paths.iter().filter(|path| path.ends_with(ending)).cloned().chain(below).collect()
+        let mut found: Vec<String> =
+            paths.iter().filter(|path| path.ends_with(ending)).cloned().collect();
+        if depth > 0 {
+            for path in &paths {
+                found.extend(self.files(&format!("{path}/"), ending, depth - 1));
+            }
+        }
+        found
     }
 
     fn sources(&self, ending: &str) -> String {
@@ -158,18 +161,20 @@ impl Project<'_> {
         let (server, arguments) = if let Some(module) = self.django(&mut guess) {
             gunicorn(module)
         } else if let Some((app, path)) = find("= FastAPI(").or_else(|| find("= Starlette(")) {
-            (guess.kind, guess.health_path) = ("FastAPI", path);
+            guess.kind = "FastAPI";
+            guess.health_path = path;
             ("uvicorn", format!("--host ${{address}} --port ${{port.http}} {app}"))
         } else if let Some((app, path)) = find("= Flask(") {
-            (guess.kind, guess.health_path) = ("Flask", path);
+            guess.kind = "Flask";
+            guess.health_path = path;
             gunicorn(app)
         } else if let Some(path) = self
             .files("", ".py", 2)
             .into_iter()
             .find(|path| self.read(path).contains("\ndef create_app("))
         {
-            (guess.kind, guess.health_path) =
-                ("Flask", health_path(&self.read(&path), &[".get(", ".route("]));
+            guess.kind = "Flask";
+            guess.health_path = health_path(&self.read(&path), &[".get(", ".route("]);
             gunicorn(format!("{}:create_app()", module(&path)))
         } else {
             guess.kind = "Python";
@@ -236,8 +241,10 @@ impl Project<'_> {
 
     /// Fills in `guess` from Django's settings. Returns the module of the WSGI application.
     fn django(&self, guess: &mut Guess) -> Option<String> {
-        let wsgi =
-            self.files("", "/wsgi.py", 1).into_iter().next().filter(|_| self.has("manage.py"))?;
+        if !self.has("manage.py") {
+            return None;
+        }
+        let wsgi = self.files("", "/wsgi.py", 1).into_iter().next()?;
         let folder = wsgi.trim_end_matches("wsgi.py");
         let is_settings = |path: &String| path.contains("settings");
         let settings: String = self
@@ -254,12 +261,10 @@ impl Project<'_> {
             .lines()
             .filter(|line| !line.contains("include(") && !line.contains("admin"))
             .collect();
-        (guess.kind, guess.health_path) = (
-            "Django",
-            health_path(
-                &views.join("\n").replace("path(\"", "path(\"/").replace("path('", "path('/"),
-                &[" path(", "[path("],
-            ),
+        guess.kind = "Django";
+        guess.health_path = health_path(
+            &views.join("\n").replace("path(\"", "path(\"/").replace("path('", "path('/"),
+            &[" path(", "[path("],
         );
 
         if urls.contains("path('admin/'") || urls.contains("path(\"admin/\"") {

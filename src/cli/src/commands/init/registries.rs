@@ -123,10 +123,9 @@ impl Project<'_> {
         guess.reach_all(&self.read("package-lock.json"), &["\"resolved\": \""]);
         guess.reach_all(&self.read(".npmrc"), &["registry"]);
         let is_own = self.read(".npmrc").lines().any(|line| line.starts_with("registry"));
-        match (self.ask)(&["npm", "config", "get", "registry"])
-            .filter(|_| !is_own)
-            .and_then(|registry| guess.reach(&registry))
-        {
+        let configured =
+            if is_own { None } else { (self.ask)(&["npm", "config", "get", "registry"]) };
+        match configured.and_then(|registry| guess.reach(&registry)) {
             Some(registry) => guess.set_url("npm_config_registry", registry),
             None if guess.network.is_empty() => guess.ask_for_network("npm"),
             None => {}
@@ -152,10 +151,9 @@ impl Project<'_> {
         let home = (self.ask)(&["printenv", "CARGO_HOME"])
             .map_or_else(|| self.home().join(".cargo"), PathBuf::from);
         for index in fs::read_dir(home.join("registry/index")).into_iter().flatten().flatten() {
-            if let (Ok(config), Some((host, _))) = (
-                fs::read_to_string(index.path().join("config.json")),
-                index.file_name().to_string_lossy().rsplit_once('-'),
-            ) {
+            if let Ok(config) = fs::read_to_string(index.path().join("config.json"))
+                && let Some((host, _)) = index.file_name().to_string_lossy().rsplit_once('-')
+            {
                 guess.reach(&format!("https://{host}"));
                 guess.reach_all(&config.replace(' ', ""), &["\"dl\":\""]);
             }
