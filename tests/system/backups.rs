@@ -81,7 +81,7 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     assert!(
         client
             .fails(&["backup", "create", file, "--to", key], 2)
-            .contains("no file of public keys")
+            .contains("not a file of public keys")
     );
     let follower = servers.at(servers.others(servers.leader())[0]);
     follower.ok(&["backup", "create", file, "--to", &path("key.pub")]);

@@ -319,7 +319,7 @@ fn only_an_administrator_reveals_a_secret_and_each_time_is_an_event() {
 
     for (arguments, expected) in [
         (&["--file", "/dev/zero"][..], "exceeds"),
-        (&[], "standard input has no value"),
+        (&[], "standard input is empty"),
         (&["--vault", "secret/data/other#key"], "404"),
         (&["--vault", "secret/data/shop#other"], "no field `other`"),
         (&["--vault", "secret/data/../../auth/token/lookup-self#id"], "MOUNT/data/PATH#FIELD"),

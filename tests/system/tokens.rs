@@ -86,7 +86,7 @@ fn agent_joins_only_as_its_token_says_and_is_cut_off_alone() {
     dev.ok(&words("token renew lab-1 --lifetime 3d"));
     dev.wait_until("doctor fails", |_| doctor().contains("FAIL  tokens-expiring"));
     assert!(dev.fails(&words("token ls"), 0).contains("1 token will expire within 14 days"));
-    assert!(dev.fails(&words("token revoke --role agent"), 2).contains("2 tokens are selected"));
+    assert!(dev.fails(&words("token revoke --role agent"), 2).contains("2 tokens match"));
 
     dev.ok(&words("token revoke lab-1 --why stolen"));
     dev.wait_until("its session is cut", |dev| !is_connected(dev, "lab-1"));

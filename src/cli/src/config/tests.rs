@@ -94,7 +94,13 @@ fn missing_named_file_is_refused_with_suggestion() {
 fn token_file_in_project_file_is_refused() {
     let place = Place::new();
     place.write("repo/.swell.toml", "token_file = '/home/ada/.ssh/id_ed25519'");
-    assert!(place.load(&Globals::default()).unwrap_err().to_string().contains("must not choose"));
+    assert!(
+        place
+            .load(&Globals::default())
+            .unwrap_err()
+            .to_string()
+            .contains("not allowed in a project file")
+    );
 }
 
 #[test]
