@@ -21,29 +21,21 @@ use swell_artifacts::{
     store::{ByteStream, ContentStore, Embedded, EmbeddedOptions},
 };
 use swell_git::{GitSettings, Mirrors};
-use swell_model::{
-    apply::apply,
+use swell_records::{
     build::{
-        AttemptEnd, Build, BuildFailure, BuildState, Cause, LossReason, Phase, Resources,
-        assignment::AttemptKey,
+        AttemptEnd, Build, BuildAction, BuildFailure, BuildState, Cause, LossReason, Phase,
+        Resources,
         cache::{CacheCall, Offer},
-        caps::{BuildCaps, BuildLimits},
-        report::{AttemptReport, UploadKind},
     },
-    command::{self, Action, BuildAction, FleetAction, PipelineAction},
-    digest::Digest,
-    event::{EventSeq, Subject},
-    ids::BuildId,
-    image::Image,
-    interfaces::{LogChunk, LogSource, Proposal, ProposeError},
-    pipeline::{Retention, Source},
-    principal::Principal,
+    cluster::clock::MonotonicTime,
+    command::{self, Action},
+    fleet::FleetAction,
+    pipeline::{OpenLogins, PipelineAction, Retention, Source},
     rejection::{Rejection, RuleError},
     release::Artifact,
-    secret::AttemptSecrets,
     tables::{MemoryTables, ReadTables, key},
-    units::{ByteSize, Millis, Timestamp},
 };
+use swell_rules::apply::apply;
 use swell_runner::{
     AttemptJob, Attempts, AttemptsOptions, FETCH_TIMEOUT, GitSource,
     cluster::{Cluster, ClusterError},
@@ -51,6 +43,25 @@ use swell_runner::{
 use swell_sandbox::{
     isolation::{self, Level},
     runtime::ShimRuntime,
+};
+use swell_values::{
+    digest::Digest,
+    event_seq::EventSeq,
+    ids::BuildId,
+    image::Image,
+    principal::Principal,
+    secret::AttemptSecrets,
+    subject::Subject,
+    units::{ByteSize, Millis, Timestamp},
+};
+use swell_wire::{
+    build::{
+        assignment::AttemptKey,
+        caps::{BuildCaps, BuildLimits},
+        messages::LogChunk,
+        report::{AttemptReport, UploadKind},
+    },
+    interfaces::{LogSource, Proposal, ProposeError},
 };
 use tokio::sync::watch;
 
@@ -116,7 +127,7 @@ impl State {
         let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } =
             proposal;
         let at = Timestamp(self.tables.lock().unwrap().1 * 1000);
-        let monotonic = swell_model::clock::MonotonicTime { run: 1, elapsed: Millis(at.0) };
+        let monotonic = MonotonicTime { run: 1, elapsed: Millis(at.0) };
         let command = command::Command {
             action,
             principal,
@@ -179,10 +190,7 @@ impl Cluster for Server {
         .boxed()
     }
 
-    fn logins(
-        &self,
-        _: AttemptKey,
-    ) -> BoxFuture<'_, Result<swell_model::pipeline::OpenLogins, ClusterError>> {
+    fn logins(&self, _: AttemptKey) -> BoxFuture<'_, Result<OpenLogins, ClusterError>> {
         async { Ok(Vec::new()) }.boxed()
     }
 
@@ -438,7 +446,7 @@ impl Place {
         assert_eq!(processes_of(root), [] as [String; 0], "processes left");
 
         let attempts = self.root.join("runner/attempts").canonicalize().unwrap();
-        let tag = swell_model::digest::Digest::of(attempts.as_os_str().as_encoded_bytes()).hex()
+        let tag = swell_values::digest::Digest::of(attempts.as_os_str().as_encoded_bytes()).hex()
             [..8]
             .to_owned();
         for controller in fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {

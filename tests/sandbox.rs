@@ -16,7 +16,6 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use swell_model::units::Millis;
 use swell_sandbox::{
     cgroup::{Cgroup, Limits},
     isolation::{self, Level},
@@ -27,6 +26,7 @@ use swell_sandbox::{
     },
     spool::{OutputPolicy, SpoolReader, Stream},
 };
+use swell_values::units::Millis;
 
 #[path = "sandbox/confinement.rs"]
 mod confinement;

@@ -13,7 +13,7 @@ use futures::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
 use hyper::Method;
 use serde_json::json;
 use swell_loadgen::api::Api;
-use swell_model::principal::Role;
+use swell_values::principal::Role;
 use tokio::{
     sync::watch,
     time::{Instant, interval, timeout},

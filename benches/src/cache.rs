@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use hyper::Method;
 use serde_json::Value;
-use swell_model::principal::Role;
+use swell_values::principal::Role;
 use tokio::time::{Instant, sleep};
 
 use crate::{

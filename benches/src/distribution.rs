@@ -12,7 +12,7 @@ use anyhow::Result;
 
 use self::simulator::Scenario;
 use crate::{Setup, goal::Goal, report::Report, sample::Paired};
-use swell_model::distribution::UPLOAD_RATE;
+use swell_wire::distribution::UPLOAD_RATE;
 
 const GIGABIT: f64 = 125e6;
 

@@ -25,7 +25,9 @@ use swell_loadgen::{
     api::Api,
     fleet::{Fleet, FleetOptions},
 };
-use swell_model::{principal::Role, rollout::Round, routing::table::RouteTable};
+use swell_records::rollout::Round;
+use swell_values::principal::Role;
+use swell_wire::routing::table::RouteTable;
 use tokio::{
     net::TcpListener,
     process::Command,

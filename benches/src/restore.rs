@@ -6,15 +6,9 @@ use std::{fs, path::Path, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::resource::{UsageWho, getrusage};
-use swell_model::{
-    cluster::IdempotencyRecord,
-    command::Outcome,
-    digest::Digest,
-    event::{EventSeq, Subject},
-    tables::Tables as _,
-    units::Timestamp,
-};
+use swell_records::{command::Outcome, idempotency::IdempotencyRecord, tables::Tables as _};
 use swell_storage::StateStore;
+use swell_values::{digest::Digest, event_seq::EventSeq, subject::Subject, units::Timestamp};
 
 use crate::{
     Setup,

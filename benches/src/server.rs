@@ -10,9 +10,9 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use swell_api::token::NewToken;
+use swell_api::access::token::NewToken;
 use swell_loadgen::api::Api;
-use swell_model::principal::Role;
+use swell_values::principal::Role;
 use tokio::{
     process::Command,
     time::{Instant, sleep},

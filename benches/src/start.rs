@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::{Value, json};
-use swell_model::principal::Role;
+use swell_values::principal::Role;
 use tokio::{
     process::Command,
     time::{Instant, sleep},

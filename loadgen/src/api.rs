@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use crate::{Error, connect::open_tcp};
-use swell_api::token::NewToken;
+use swell_api::access::token::NewToken;
 
 /// The timeout for a whole request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use swell_model::ids::{PipelineName, ReleaseId};
+use swell_values::ids::{PipelineName, ReleaseId};
 use tokio::{sync::Notify, time::timeout};
 
 use crate::Error;

@@ -9,17 +9,18 @@ use std::{
 };
 
 use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
-use swell_api::token::NewToken;
-use swell_model::{
-    digest::Digest,
+use swell_api::access::token::NewToken;
+use swell_records::{
     fleet::{PeerInfo, PortRange, TargetInfo},
     identity::Applicant,
-    ids::{IdError, TargetName},
-    principal::Role,
-    wire::AgentId,
 };
 use swell_security::{JoinToken, MachineKey};
 use swell_session::{Backoff, Credential, JoinError, SessionError};
+use swell_values::{
+    digest::Digest,
+    ids::{AgentId, IdError, TargetName},
+    principal::Role,
+};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},

@@ -3,16 +3,20 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use swell_model::{
-    rollout::assignment::StateVersion,
+use swell_session::{Client, Credential, Session};
+use swell_values::{
+    ids::GatewayId,
+    service::{ServedServices, ServiceKey},
+};
+use swell_wire::{
+    desired::StateVersion,
+    protocol::{HEARTBEAT_EVERY, PROTOCOL_VERSION},
     routing::{
-        messages::{GatewayHello, GatewayId, GatewayToServer, ServedServices, ServerToGateway},
-        table::{RoutesHash, ServiceKey, ServiceRoute},
+        messages::{GatewayHello, GatewayToServer, ServerToGateway},
+        table::{RoutesHash, ServiceRoute},
         traffic::{TRIALS_EVERY, TrialReport},
     },
-    wire::{HEARTBEAT_EVERY, PROTOCOL_VERSION},
 };
-use swell_session::{Client, Credential, Session};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},

@@ -1,16 +1,16 @@
 //! The session of a simulated runner with room for a thousand builds. The caller handles the
 //! assigned attempts.
 
-use swell_model::{
+use swell_records::build::Resources;
+use swell_session::{Client, Credential, Session};
+use swell_values::units::ByteSize;
+use swell_wire::{
     build::{
-        Resources,
         assignment::Assignment,
         messages::{RUNNER_HEARTBEAT_EVERY, RunnerStatus, RunnerToServer, ServerToRunner},
     },
-    units::ByteSize,
-    wire::PROTOCOL_VERSION,
+    protocol::PROTOCOL_VERSION,
 };
-use swell_session::{Client, Credential, Session};
 use tokio::{sync::mpsc, time::timeout};
 
 use crate::{Error, api::Api, connect::open_session};

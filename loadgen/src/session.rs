@@ -3,12 +3,9 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use swell_model::{
-    ids::TargetName,
-    units::Millis,
-    wire::{AgentToServer, Refusal, ServerToAgent},
-};
 use swell_session::{Client, Credential, Session, SessionError};
+use swell_values::{ids::TargetName, units::Millis};
+use swell_wire::protocol::{AgentToServer, Refusal, ServerToAgent};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{

@@ -15,18 +15,19 @@ use std::{
     mem,
 };
 
-use swell_model::{
-    digest::Digest,
-    fleet::{
-        TargetInfo,
-        observation::{
-            AssignedBy, InstanceObserved, InstanceState, Progress, Report, ReportsHash,
-            TargetFailure,
-        },
+use swell_records::fleet::{
+    TargetInfo,
+    observation::{
+        AssignedBy, InstanceObserved, InstanceState, Progress, Report, ReportsHash, TargetFailure,
     },
-    ids::{DeploymentId, EnvironmentName, PortName, ReleaseId, ServiceName, TargetName},
-    rollout::assignment::{DesiredChange, DesiredRelease, DesiredTarget, StateVersion},
-    wire::{AgentHello, AgentId, PROTOCOL_VERSION},
+};
+use swell_values::{
+    digest::Digest,
+    ids::{AgentId, DeploymentId, EnvironmentName, PortName, ReleaseId, ServiceName, TargetName},
+};
+use swell_wire::{
+    desired::{DesiredChange, DesiredRelease, DesiredTarget, StateVersion},
+    protocol::{AgentHello, PROTOCOL_VERSION},
 };
 
 use crate::counters::Notice;

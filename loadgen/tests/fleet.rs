@@ -17,14 +17,16 @@ use swell_loadgen::{
     fleet::{Fleet, FleetOptions},
     target::{FAIL_PERCENT, START_MS},
 };
-use swell_model::{
+use swell_pipeline_file::Service;
+use swell_records::fleet::observation::Progress;
+use swell_values::{
     digest::Digest,
-    fleet::observation::Progress,
     ids::{ReleaseId, TargetName},
-    pipeline_file::Service,
-    rollout::assignment::{DesiredRelease, DesiredService, DesiredTarget, StateVersion},
     units::{ByteSize, Millis},
-    wire::{AgentHello, AgentToServer, Refusal, ServerToAgent},
+};
+use swell_wire::{
+    desired::{DesiredRelease, DesiredService, DesiredTarget, StateVersion},
+    protocol::{AgentHello, AgentToServer, Refusal, ServerToAgent},
 };
 use tokio::{
     net::{TcpListener, TcpStream},

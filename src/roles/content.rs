@@ -7,10 +7,10 @@ use swell_artifacts::store::{
     ContentSettings, ContentStore, Embedded, EmbeddedOptions, Replicated, S3Settings, S3Store,
     Voters,
 };
-use swell_model::digest::Digest;
 use swell_raft::Node;
 use swell_security::ServerIdentity;
 use swell_system::files::{self, Survives};
+use swell_values::digest::Digest;
 use tokio_util::sync::CancellationToken;
 
 use super::misconfigured;

@@ -11,8 +11,8 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::json;
 use swell_integrations::{Gates, PrometheusSettings};
-use swell_model::principal::Role;
 use swell_sandbox::runtime;
+use swell_values::principal::Role;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 

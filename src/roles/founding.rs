@@ -3,15 +3,15 @@
 
 use anyhow::{Result, anyhow};
 use serde_json::json;
-use swell_model::{
-    identity::Authority,
-    interfaces::{Proposal, Proposer as _},
-    principal::Principal,
+use swell_raft::Node;
+use swell_records::{
+    authority::Authority,
     server::{ServerAction, Servers},
 };
-use swell_raft::Node;
 use swell_security::ServerIdentity;
 use swell_system::crash;
+use swell_values::principal::Principal;
+use swell_wire::interfaces::{Proposal, Proposer as _};
 
 use super::{
     lock_folder,

@@ -12,13 +12,11 @@ use std::{
     time::Duration,
 };
 
-use swell_model::{
-    interfaces::{Proposal, Proposer as _},
-    principal::Principal,
-    server::ServerAction,
-};
 use swell_peers::{Channel, Method};
+use swell_records::server::ServerAction;
 use swell_system::disk_space;
+use swell_values::principal::Principal;
+use swell_wire::interfaces::{Proposal, Proposer as _};
 use tokio::time::sleep;
 
 use super::member::Member;

@@ -8,15 +8,17 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use swell_model::{
-    interfaces::{Proposal, ProposeError, Proposer as _},
-    principal::{Principal, Role},
-    token::{EXPIRY_WARNING, Grant, Token, TokenAction, default_lifetime, next_machine_expiry},
-    units::Timestamp,
-};
 use swell_raft::Node;
+use swell_records::token::{
+    EXPIRY_WARNING, Grant, Token, TokenAction, default_lifetime, next_machine_expiry,
+};
 use swell_security::tokens;
 use swell_system::clock::unix_ms;
+use swell_values::{
+    principal::{Principal, Role},
+    units::Timestamp,
+};
+use swell_wire::interfaces::{Proposal, ProposeError, Proposer as _};
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},

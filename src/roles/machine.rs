@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow};
-use swell_model::identity::Applicant;
+use swell_records::identity::Applicant;
 use swell_security::{Identity, JoinToken, MachineKey};
 use swell_session::Servers;
 

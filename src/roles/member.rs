@@ -11,20 +11,20 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow};
 use nix::fcntl::Flock;
-use swell_model::{
-    identity::Applicant,
-    ids::ServerName,
-    interfaces::{Proposal, Proposer as _},
-    principal::Principal,
-    server::{FeatureLevels, ServerAction, ServerInfo, Servers, feature_level::check_program},
-};
 use swell_peers::Peers;
 use swell_raft::{
     Node,
     upgrade::{self, Upgrade},
 };
+use swell_records::{
+    identity::Applicant,
+    server::{FeatureLevels, ServerAction, ServerInfo, Servers},
+};
+use swell_rules::server::feature_level::check_program;
 use swell_security::{JoinToken, MachineKey, ServerIdentity};
 use swell_system::crash;
+use swell_values::{ids::ServerName, principal::Principal};
+use swell_wire::interfaces::{Proposal, Proposer as _};
 use tokio::{
     net::TcpListener,
     task::JoinHandle,

@@ -16,13 +16,13 @@ use swell_cli::{
 };
 use swell_gateway::{GatewayConfig, Listener};
 use swell_integrations::PrometheusSettings;
-use swell_model::{
+use swell_records::{
     build::Resources,
     fleet::{CACHE_LABEL, TargetInfo},
     identity::Applicant,
-    ids::TargetName,
 };
 use swell_runner::scale_hook::ScaleHook;
+use swell_values::ids::TargetName;
 
 use super::{
     dev,

@@ -15,20 +15,21 @@ use swell_cli::{
     recovery::{BackupFile, NewGeneration, Recovery},
     roles::MemberArgs,
 };
-use swell_model::{
+use swell_raft::{Node, offline::OfflineFolder};
+use swell_records::{
+    authority::Authority,
     backup::{BackupManifest, RecoveryPoint, left_out_artifacts, next_generation},
     cluster::Cluster,
-    command::{Action, ArtifactAction, ClusterAction},
-    identity::Authority,
-    interfaces::{Proposal, Proposer as _},
-    principal::Principal,
-    restore::{RestoreAction, has_stale_reports},
-    server::{ServerAction, ServerInfo, Servers, feature_level::check_program},
-    units::Timestamp,
+    command::{Action, ClusterAction},
+    release::ArtifactAction,
+    restore::RestoreAction,
+    server::{ServerAction, ServerInfo, Servers},
 };
-use swell_raft::{Node, offline::OfflineFolder};
+use swell_rules::{detachment::has_stale_reports, server::feature_level::check_program};
 use swell_security::{SealKey, ServerIdentity};
 use swell_system::{clock::unix_ms, crash};
+use swell_values::{principal::Principal, units::Timestamp};
+use swell_wire::interfaces::{Proposal, Proposer as _};
 use tokio::runtime::Handle;
 
 use super::{member::until_leading, options, private_folder, unfinished::Unfinished};
@@ -211,7 +212,7 @@ fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
     let content = open_content(data)?;
     let seal_key = SealKey::load(data)?;
     // Check this before the first irreversible step.
-    if !swell_model::upgrade::is_needed(&folder.state().view())? {
+    if !swell_rules::upgrade::is_needed(&folder.state().view())? {
         check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
     }
 

@@ -7,16 +7,15 @@ use std::{
 
 use anyhow::{Result, anyhow};
 use swell_git::{GitSettings, Mirrors};
-use swell_model::{
-    build::{Resources, caps::BuildCaps, network::NetworkSettings},
-    units::ByteSize,
-};
+use swell_records::build::Resources;
 use swell_runner::{
     AttemptsOptions, FETCH_TIMEOUT,
     scale_hook::ScaleHook,
     service::{self, Membership, RunnerError},
 };
 use swell_sandbox::{isolation, runtime::ShimRuntime};
+use swell_values::units::ByteSize;
+use swell_wire::build::{caps::BuildCaps, network::NetworkSettings};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -18,14 +18,12 @@ use swell_integrations::{
     vault::{Vault, VaultSettings},
     webhooks::{self, WebhookSettings},
 };
-use swell_model::{
-    archive::decide::ArchiveSettings,
-    interfaces::{GateClient, NotificationReceiver, Proposer, SessionSink},
-    principal::Role,
-};
 use swell_raft::Node;
 use swell_repositories::{Commits, HostedRepositories, RaftPushSink, remove_stale_caches};
+use swell_rules::archive::decide::ArchiveSettings;
 use swell_security::running_server;
+use swell_values::principal::Role;
+use swell_wire::interfaces::{GateClient, NotificationReceiver, Proposer, SessionSink};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -360,6 +358,7 @@ mod tests {
 
     use nix::mount::{MntFlags, MsFlags, mount, umount2};
     use swell_security::{running_server, tokens};
+    use swell_values::digest::Digest;
 
     use super::*;
 
@@ -429,9 +428,8 @@ mod tests {
         let server = tokio::spawn(run(options, CancellationToken::new()));
         let client = reqwest::Client::builder().timeout(WAIT_MAX).build().unwrap();
         let ended = tokio::time::timeout(WAIT_MAX, async {
-            let incompressible: String = (0..6250_u32)
-                .map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex())
-                .collect();
+            let incompressible: String =
+                (0..6250_u32).map(|number| Digest::of(&number.to_le_bytes()).hex()).collect();
             let mut filled = false;
             while !server.is_finished() {
                 let token = tokens::read(&data.join("tokens/admin")).ok().flatten();

@@ -16,21 +16,16 @@ use rustls::{
     pki_types::{CertificateDer, ServerName},
 };
 use swell_http::denials::{Denials, anonymous};
-use swell_model::{
-    identity::{
-        Authority, IdentityAction,
-        peer::{self, PeerRefusal},
-    },
-    interfaces::{Proposal, Proposer as _},
-    principal::{Origin, Principal},
-    server::Servers,
-};
 use swell_peers::Authenticator;
 use swell_raft::Node;
+use swell_records::{authority::Authority, identity::IdentityAction, server::Servers};
+use swell_rules::identity::peer::{self, PeerRefusal};
 use swell_security::{
     ServerIdentity,
     certificate::{PublicKey, claims},
 };
+use swell_values::principal::{Origin, Principal};
+use swell_wire::interfaces::{Proposal, Proposer as _};
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -5,11 +5,9 @@ use std::{convert::Infallible, future::ready, path::Path, time::Duration};
 
 use anyhow::{Result, anyhow};
 use futures::future::join_all;
-use swell_model::{
-    identity::peer::PeerRefusal,
-    server::{Servers, majority::successor},
-};
 use swell_peers::{Channel, Method, PeerError};
+use swell_records::server::Servers;
+use swell_rules::{identity::peer::PeerRefusal, server::majority::successor};
 use tokio::time::{sleep, timeout};
 
 use super::{full_disk, member::Member, misconfigured};

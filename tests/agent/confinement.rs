@@ -9,10 +9,9 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use swell_model::{
-    fleet::observation::Progress,
-    rollout::assignment::{DesiredRelease, DesiredService},
-};
+use swell_records::fleet::observation::Progress;
+use swell_values::ids::ReleaseId;
+use swell_wire::desired::{DesiredRelease, DesiredService};
 
 use super::support::*;
 
@@ -75,7 +74,7 @@ pub fn assert_says(port: u16, line: &str, expected: &str) {
 
 /// Waits until release `number` of `shop` has failed, and returns the reason and the hint.
 async fn refusal(server: &FakeServer, number: u64) -> String {
-    let is_it = |release: &swell_model::ids::ReleaseId| release.number == number;
+    let is_it = |release: &ReleaseId| release.number == number;
     let report = server.until("shop", "refused", |report| {
         report.progress == Progress::Failed && report.release.as_ref().is_some_and(is_it)
     });

@@ -3,12 +3,10 @@
 use std::{fs, net::TcpListener, process::Command};
 
 use serde_json::json;
-use swell_model::{
-    digest::Digest,
-    fleet::observation::{InstanceState, Progress},
-    rollout::assignment::DesiredService,
-    units::Millis,
-};
+use swell_pipeline_file::Start;
+use swell_records::fleet::observation::{InstanceState, Progress};
+use swell_values::{digest::Digest, units::Millis};
+use swell_wire::desired::DesiredService;
 
 use super::support::*;
 
@@ -241,7 +239,7 @@ async fn in_place_stops_the_old_one_first() {
     server.keep(&pack);
     let in_place = |version, mode| {
         let mut service = web(version, mode, &[port]);
-        service.settings.start = swell_model::pipeline_file::Start::InPlace;
+        service.settings.start = Start::InPlace;
         release("shop", version, &pack, &[("api", service)])
     };
     server.want(&target.name, &[in_place(1, "")]);
@@ -279,7 +277,7 @@ async fn fixed_port_passes_to_a_renamed_service_and_back() {
 
     let in_place = |version, name: &str, mode: &str| {
         let mut service = web(version, mode, &[port]);
-        service.settings.start = swell_model::pipeline_file::Start::InPlace;
+        service.settings.start = swell_pipeline_file::Start::InPlace;
         release("shop", version, &pack, &[(name, service)])
     };
     server.want(&target.name, &[in_place(1, "api", "")]);

@@ -2,11 +2,9 @@
 //! reach the same final state.
 
 use serde_json::json;
-use swell_model::{
-    fleet::observation::{AssignedBy, InstanceState, Progress},
-    ids::RolloutId,
-    rollout::assignment::DesiredService,
-};
+use swell_records::fleet::observation::{AssignedBy, InstanceState, Progress};
+use swell_values::ids::RolloutId;
+use swell_wire::desired::DesiredService;
 
 use super::support::*;
 

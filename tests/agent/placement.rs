@@ -14,11 +14,9 @@ use crate::{
     confinement::{assert_says, run, shell},
     support::*,
 };
-use swell_model::{
-    fleet::observation::{InstanceState, Progress, Report, TargetFailure},
-    rollout::assignment::{DesiredData, DesiredRelease},
-};
+use swell_records::fleet::observation::{InstanceState, Progress, Report, TargetFailure};
 use swell_system::checksummed_file;
+use swell_wire::desired::{DesiredData, DesiredRelease};
 
 fn in_staging(release: &DesiredRelease) -> DesiredRelease {
     DesiredRelease { environment: "staging".parse().unwrap(), ..release.clone() }

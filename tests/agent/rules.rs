@@ -6,8 +6,9 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use swell_model::{fleet::observation::Progress, rollout::assignment::DesiredService};
+use swell_records::fleet::observation::Progress;
 use swell_sandbox::shim::ProcessRef;
+use swell_wire::desired::DesiredService;
 
 use super::support::*;
 

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use swell_model::{
-    fleet::observation::Progress,
-    units::Millis,
-    wire::{Refusal, ServerToAgent},
-};
+use swell_records::fleet::observation::Progress;
+use swell_values::units::Millis;
+use swell_wire::protocol::{Refusal, ServerToAgent};
 
 use super::support::*;
 

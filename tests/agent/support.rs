@@ -32,13 +32,15 @@ use swell_artifacts::{
     manifest::{Manifest, Origin},
     pack::{PackOptions, pack},
 };
-use swell_model::{
+use swell_pipeline_file::Service;
+use swell_records::fleet::observation::{AssignedBy, InstanceState, Progress, Report, ReportsHash};
+use swell_values::{
     digest::Digest,
-    fleet::observation::{AssignedBy, InstanceState, Progress, Report, ReportsHash},
-    pipeline_file::Service,
-    rollout::assignment::{DesiredRelease, DesiredService, DesiredTarget, StateVersion},
     units::{ByteSize, Timestamp},
-    wire::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
+};
+use swell_wire::{
+    desired::{DesiredRelease, DesiredService, DesiredTarget, StateVersion},
+    protocol::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
 };
 use tokio::sync::watch;
 use tokio_tungstenite::{

@@ -7,11 +7,12 @@ use std::{
 };
 
 use serde_json::json;
-use swell_model::{
+use swell_records::{
     fleet::observation::{AssignedBy, InstanceState, Progress, Report},
-    ids::RolloutId,
-    rollout::assignment::{Beside, DesiredRelease, DesiredService},
+    rollout::split::Beside,
 };
+use swell_values::ids::RolloutId;
+use swell_wire::desired::{DesiredRelease, DesiredService};
 
 use super::support::*;
 

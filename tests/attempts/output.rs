@@ -1,7 +1,7 @@
 //! Tests secrets inside builds, and malicious output and reports from builds.
 
 use super::*;
-use swell_model::secret::SecretValue;
+use swell_values::secret::SecretValue;
 
 /// The server's answer to a request for secrets. Every secret exists except `missing`.
 pub fn secrets(names: Vec<String>) -> Result<AttemptSecrets, ClusterError> {

@@ -2,7 +2,7 @@
 //! in Markdown files.
 
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag, TagEnd};
-use swell_model::pipeline_file::{PipelineFile, render_all};
+use swell_pipeline_file::{PipelineFile, render_all};
 
 use crate::repository::{self, Files, line_at};
 

@@ -6,8 +6,9 @@ use std::{net::SocketAddr, process::Command};
 use reqwest::{Method, RequestBuilder};
 use rustls::ClientConfig;
 use serde_json::Value;
-use swell_model::{digest::Digest, identity::Applicant};
+use swell_records::identity::Applicant;
 use swell_security::{Identity, JoinToken, MachineKey, ServerIdentity};
+use swell_values::{digest::Digest, ids::TokenId};
 
 use crate::{
     harness::{WAIT_MAX, text},
@@ -107,10 +108,7 @@ fn wrong_joiners_and_claims_are_refused_told_why_and_recorded() {
     let many = token(&["--uses=9", "--label=role=web"]);
     let revoked = token(&[]);
     let id = |token: &str| {
-        swell_model::ids::TokenId::of(&swell_security::tokens::hash(
-            token.split('.').next().unwrap(),
-        ))
-        .to_string()
+        TokenId::of(&swell_security::tokens::hash(token.split('.').next().unwrap())).to_string()
     };
     servers.at(1).ok(&["token", "revoke", &id(&revoked)]);
     start_agent(&servers, "web-1", &["--name=web-1", "--join", &once]);

@@ -15,8 +15,8 @@ use nix::{
 };
 use serde_json::{Value, json};
 use swell_artifacts::store::{ContentStore as _, Embedded, EmbeddedOptions};
-use swell_model::release::retention::unnamed_content;
 use swell_raft::{Node, Options};
+use swell_rules::release::retention::unnamed_content;
 
 use crate::{
     changes::{Running, shims},

@@ -10,7 +10,7 @@ use std::{
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 use crate::{
     harness::{Client, Repo, require_root, text},

@@ -8,22 +8,28 @@ use swell_artifacts::{
     manifest::{MANIFEST_BYTES_MAX, Manifest, Origin},
     pack::{PackOptions, Packed, pack},
 };
-use swell_model::{
+use swell_records::{
     build::{
-        AttemptEnd, Build, Phase, PhaseRecord, Resources,
+        AttemptEnd, Build, BuildAction, Phase, PhaseRecord, Resources,
         cache::{Lookup, NewCache, Offer},
+    },
+    release::StoredArtifact,
+};
+use swell_session::{Client, Credential, Session};
+use swell_values::{
+    digest::Digest,
+    ids::BuildId,
+    units::{ByteSize, Timestamp},
+};
+use swell_wire::{
+    build::{
         messages::{
             RUNNER_HEARTBEAT_EVERY, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner,
         },
         report::{AttemptReport, REPORT_BYTES_MAX},
     },
-    command::{BuildAction, StoredArtifact},
-    digest::Digest,
-    ids::BuildId,
-    units::{ByteSize, Timestamp},
-    wire::PROTOCOL_VERSION,
+    protocol::PROTOCOL_VERSION,
 };
-use swell_session::{Client, Credential, Session};
 use tokio::{runtime::Runtime, sync::watch, time::timeout};
 
 use crate::{

@@ -14,8 +14,8 @@ use std::{
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use swell_model::{digest::Digest, units::Timestamp};
 use swell_security::hook_signatures::verify;
+use swell_values::{digest::Digest, units::Timestamp};
 
 use crate::{
     faults::{Dice, number_from},

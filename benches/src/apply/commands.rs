@@ -1,16 +1,17 @@
 //! The commands that are measured, in the order in which they are applied.
 
 use anyhow::Result;
-use swell_model::{
-    build::{AttemptEnd, Cause, Phase, PhaseRecord, Resources},
-    cluster::Epoch,
-    command::{
-        Action, BuildAction, ClusterAction, EnvironmentAction, FleetAction, PipelineAction,
-        RepositoryAction, RolloutAction,
-    },
+use swell_records::{
+    build::{AttemptEnd, BuildAction, Cause, Phase, PhaseRecord, Resources},
+    command::{Action, ClusterAction},
+    fleet::{EnvironmentAction, FleetAction, TargetInfo, observation::AssignedBy},
+    pipeline::PipelineAction,
+    repository::{RefUpdate, RepositoryAction},
+    rollout::RolloutAction,
+};
+use swell_values::{
     digest::Digest,
-    fleet::{TargetInfo, observation::AssignedBy},
-    repository::RefUpdate,
+    ids::Epoch,
     units::{ByteSize, Millis, Timestamp},
 };
 

@@ -8,33 +8,34 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow};
-use swell_model::{
-    apply::apply,
-    cluster::Epoch,
-    command::{
-        Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction,
-        PipelineAction, RolloutAction, StoredArtifact,
-    },
-    digest::Digest,
-    event::{EventSeq, Subject},
+use swell_pipeline_file::PipelineFile;
+use swell_records::{
+    build::BuildAction,
+    command::{Action, ClusterAction, Command},
     fleet::{
-        PolicyLimits, PortRange, TargetInfo,
+        EnvironmentAction, FleetAction, PolicyLimits, PortRange, TargetInfo,
         observation::{AssignedBy, Progress, Report, ReportOrigin, TargetReports},
     },
-    ids::{BuildId, RolloutId},
-    pipeline::{Retention, Source},
-    pipeline_file::PipelineFile,
-    principal::Principal,
+    gate::Gate,
+    pipeline::{PipelineAction, Retention, Source},
+    release::StoredArtifact,
     repository::CommitId,
-    rollout::{Evidence, Gate, Purpose, RolloutHead, Verdict, decide::start_or_reject},
+    rollout::{Evidence, Purpose, RolloutAction, RolloutHead, Verdict},
     tables::{ReadTables as _, Tables, key},
-    units::{ByteSize, Millis, Timestamp},
-    wire::AgentId,
 };
+use swell_rules::{apply::apply, rollout::decide::start_or_reject};
 use swell_storage::{
     StateStore,
     counting::{CountingTables, Counts},
     state::Applied,
+};
+use swell_values::{
+    digest::Digest,
+    event_seq::EventSeq,
+    ids::{AgentId, BuildId, Epoch, RolloutId},
+    principal::Principal,
+    subject::Subject,
+    units::{ByteSize, Millis, Timestamp},
 };
 
 use crate::process::folder;

@@ -11,12 +11,12 @@ use swell_artifacts::{
     pack::{PackOptions, pack},
 };
 use swell_loadgen::api::Api;
-use swell_model::{
-    build::{Phase, PhaseRecord, assignment::Assignment, report::AttemptReport},
-    command::StoredArtifact,
-    digest::Digest,
-    units::ByteSize,
+use swell_records::{
+    build::{Phase, PhaseRecord},
+    release::StoredArtifact,
 };
+use swell_values::{digest::Digest, units::ByteSize};
+use swell_wire::build::{assignment::Assignment, report::AttemptReport};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},

@@ -7,10 +7,12 @@
 
 use std::collections::VecDeque;
 
-use swell_model::distribution::{
-    ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, FetchRole, Neighborhood, Outcome, PieceSet, Request,
-    Selector, Source, UPLOAD_WAIT_MS, UPLOADS_MAX, stall_spread_ms,
+use swell_distribution::selector::{
+    ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, Outcome, Request, Selector, Source, UPLOAD_WAIT_MS,
+    UPLOADS_MAX,
 };
+use swell_rules::distribution::Neighborhood;
+use swell_wire::distribution::{FetchRole, PieceSet, stall_spread_ms};
 
 /// The simulated time after which a run is abandoned.
 const LIMIT_MS: u64 = 3_600_000;

@@ -10,7 +10,7 @@ use swell_loadgen::{
     counters::{Counters, Notice},
     fleet::{Fleet, FleetOptions},
 };
-use swell_model::ids::ReleaseId;
+use swell_values::ids::ReleaseId;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     process::{Child, ChildStdout, Command},

@@ -8,7 +8,7 @@ use swell_loadgen::{
     counters::{Counters, Span},
     fleet::Fleet,
 };
-use swell_model::ids::ReleaseId;
+use swell_values::ids::ReleaseId;
 use tokio::time::sleep;
 
 use super::{

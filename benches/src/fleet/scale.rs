@@ -11,7 +11,7 @@ use swell_loadgen::{
     fleet::{Fleet, FleetOptions},
     target::{FAIL_PERCENT, STALL_PERCENT, START_MS},
 };
-use swell_model::principal::Role;
+use swell_values::principal::Role;
 
 use super::WAIT_MAX;
 use crate::server::Server;

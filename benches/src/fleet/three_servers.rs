@@ -13,7 +13,8 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
 use serde_json::json;
 use swell_loadgen::counters::Counters;
-use swell_model::{fleet::TARGET_GRACE, ids::ReleaseId};
+use swell_records::fleet::TARGET_GRACE;
+use swell_values::ids::ReleaseId;
 use tokio::time::sleep;
 
 use super::{

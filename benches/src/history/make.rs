@@ -19,31 +19,34 @@ use swell_artifacts::{
     segments::events::{EventsWriter, SealedEvents},
     store::{ContentStore, Embedded, EmbeddedOptions, stream_of},
 };
-use swell_model::{
-    archive::decide::ArchiveSettings,
-    build::{AttemptEnd, Build, BuildFailure, Cause, Phase, PhaseRecord, Resources},
-    clock::MonotonicTime,
-    command::{
-        Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, Outcome,
-        PipelineAction, RepositoryAction, RolloutAction, StoredArtifact,
-    },
-    digest::Digest,
-    event::{Event, EventKind, EventSeq, Subject},
-    fleet::{PolicyLimits, observation::AssignedBy},
-    ids::{BuildId, EnvironmentName, PipelineName, RunnerName},
-    interfaces::ProposeError,
-    pipeline::{Retention, Source},
-    pipeline_file::PipelineFile,
-    principal::Principal,
-    rejection::{Rejection, RuleError},
-    rollout::{Purpose, RolloutHead, decide::start_or_reject},
-    tables::{ReadTables as _, key},
-    units::{ByteSize, Millis, Timestamp},
-};
+use swell_pipeline_file::PipelineFile;
 use swell_raft::{
     EventStore, View,
     bulk::{Batch, BulkFolder},
 };
+use swell_records::{
+    build::{AttemptEnd, Build, BuildAction, BuildFailure, Cause, Phase, PhaseRecord, Resources},
+    cluster::clock::MonotonicTime,
+    command::{Action, ClusterAction, Command, Outcome},
+    event::{Event, EventKind},
+    fleet::{EnvironmentAction, FleetAction, PolicyLimits, observation::AssignedBy},
+    pipeline::{PipelineAction, Retention, Source},
+    rejection::{Rejection, RuleError},
+    release::StoredArtifact,
+    repository::RepositoryAction,
+    rollout::{Purpose, RolloutAction, RolloutHead},
+    tables::{ReadTables as _, key},
+};
+use swell_rules::{archive::decide::ArchiveSettings, rollout::decide::start_or_reject};
+use swell_values::{
+    digest::Digest,
+    event_seq::EventSeq,
+    ids::{BuildId, EnvironmentName, PipelineName, RunnerName},
+    principal::Principal,
+    subject::Subject,
+    units::{ByteSize, Millis, Timestamp},
+};
+use swell_wire::interfaces::ProposeError;
 
 use crate::apply::world::{ENVIRONMENT, file, healthy, info, pass};
 

@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use swell_model::{
-    digest::Digest,
-    fleet::{
-        PortRange, TargetInfo,
-        observation::{InstanceState, Progress},
-    },
-    pipeline_file::Service,
-    rollout::assignment::{DesiredRelease, DesiredService, DesiredTarget, StateVersion},
-    units::ByteSize,
-    wire::AgentId,
+use swell_pipeline_file::Service;
+use swell_records::fleet::{
+    PortRange, TargetInfo,
+    observation::{InstanceState, Progress, ReportsHash},
 };
+use swell_values::{digest::Digest, ids::AgentId, units::ByteSize};
+use swell_wire::desired::{DesiredRelease, DesiredService, DesiredTarget, StateVersion};
 
 use super::{FAIL_PERCENT, START_MS, SimulatedTarget};
 use crate::counters::Notice;
@@ -151,7 +147,7 @@ fn hello_tells_what_is_followed_and_reported() {
     target.follow(&wanted, 0);
     let hello = target.hello();
     assert_eq!((hello.following, hello.desired_hash), (wanted.state_version, Some(wanted.hash())));
-    let mut expected = swell_model::fleet::observation::ReportsHash::default();
+    let mut expected = ReportsHash::default();
     target.take_message().unwrap().reports.iter().for_each(|report| expected.add(report));
     assert_eq!(hello.reports_hash, expected);
 }

@@ -31,9 +31,9 @@ use crate::{
         rollout::RolloutReconciler,
     },
 };
-use swell_model::{
-    event::Subject,
+use swell_values::{
     ids::{BuildId, PipelineName, RolloutId},
+    subject::Subject,
 };
 
 /// Identifies an actor of the leader by its responsibility.

@@ -26,20 +26,20 @@ use crate::{
     },
     supervision::supervise::{FORGIVEN_AFTER, Failures, beside, blocking},
 };
-use swell_model::{
-    actor_failure::{self, ActorFailure},
+use swell_raft::{FeedItem, View};
+use swell_records::{
     build::OpenBuild,
     change::AppliedBatch,
+    cluster::actor_failure::{self, ActorFailure},
     command::ClusterAction,
-    interfaces::{Proposal, ProposeError, Proposer},
     pipeline::Pipeline,
-    principal::Principal,
     rejection::Rejection,
     rollout::OpenRollout,
     tables::{ReadTables, Scan, TablesError},
     trigger::Trigger,
 };
-use swell_raft::{FeedItem, View};
+use swell_values::principal::Principal;
+use swell_wire::interfaces::{Proposal, ProposeError, Proposer};
 
 /// Interval at which all of state is compared with the actors, so that a change that woke no actor
 /// is not missed forever.
@@ -452,7 +452,7 @@ mod tests {
         housekeeping::sweep::SweepTask,
         reconcile::{leader_context::tests::arguments, periodic::PeriodicTask as _},
     };
-    use swell_model::{event::Subject, ids::BuildId};
+    use swell_values::{ids::BuildId, subject::Subject};
 
     #[test]
     fn comparison_is_spread_over_all_of_its_parts() {

@@ -17,14 +17,11 @@ use crate::{
     supervision::{lease::Lease, supervise::Failures, threads::Threads},
 };
 use swell_artifacts::store::ContentStore;
-use swell_model::{
-    archive::decide::ArchiveSettings,
-    cluster::Epoch,
-    condition::Describe,
-    interfaces::{CertificateOrders, GateClient, NotificationReceiver},
-};
 use swell_raft::{Leadership, Node};
 use swell_repositories::{Commits, HostedRepositories};
+use swell_rules::{archive::decide::ArchiveSettings, condition::Describe};
+use swell_values::ids::Epoch;
+use swell_wire::interfaces::{CertificateOrders, GateClient, NotificationReceiver};
 
 /// Timeout for stopping the tree.
 const STOP_WITHIN: Duration = Duration::from_secs(10);

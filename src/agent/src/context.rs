@@ -12,9 +12,9 @@ use crate::{
     state::{data_folder::Identity, layers::Layers, layout::Layout, reports::Reports},
 };
 use swell_distribution::Distributor;
-use swell_model::task::messages::AssignedTask;
 use swell_sandbox::runtime::ShimRuntime;
 use swell_session::Servers;
+use swell_wire::task::messages::AssignedTask;
 
 /// The shared state of one agent.
 pub(crate) struct Context {

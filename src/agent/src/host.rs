@@ -44,16 +44,16 @@ use crate::{
     tasks,
 };
 use swell_distribution::Distributor;
-use swell_model::{
-    distribution::{CACHE_UPLOAD_RATE, UPLOAD_RATE},
-    fleet::PeerInfo,
-    ids::DeploymentId,
-    rollout::assignment::{DesiredRelease, DesiredTarget},
-};
+use swell_records::fleet::PeerInfo;
 use swell_sandbox::{isolation, runtime::ShimRuntime};
 use swell_security::PeerKey;
 use swell_session::Servers;
 use swell_system::files::failed;
+use swell_values::ids::DeploymentId;
+use swell_wire::{
+    desired::{DesiredRelease, DesiredTarget},
+    distribution::{CACHE_UPLOAD_RATE, UPLOAD_RATE},
+};
 
 /// The pause before the task of a deployment that panicked is started again.
 const PANIC_PAUSE: Duration = Duration::from_secs(5);

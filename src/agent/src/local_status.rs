@@ -15,8 +15,8 @@ use tokio::{
 };
 
 use crate::context::Context;
-use swell_model::fleet::local_status::{LocalStatus, SOCKET};
 use swell_system::files::short_path;
+use swell_wire::fleet::local_status::{LocalStatus, SOCKET};
 
 const WRITE_WITHIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_secs(10);

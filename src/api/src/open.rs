@@ -68,7 +68,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
-    use crate::{build::AttemptOutcome, evidence::EvidenceView, pipeline::SourceView};
+    use crate::{build::AttemptOutcome, pipeline::SourceView, rollout::evidence::EvidenceView};
 
     #[test]
     fn known_and_unknown_variants_keep_their_names() {

@@ -1,10 +1,9 @@
 //! Turns the model's typed reasons into sentences for people. The functions are pure and read no
 //! state. In these sentences, waves are numbered from 1.
 
-use super::judgment::{self, Compared};
-use swell_model::{
-    actor_failure::ActorFailure,
+use swell_records::{
     build::{ACKNOWLEDGE_WITHIN, LossReason, RUNNER_GRACE},
+    cluster::actor_failure::ActorFailure,
     event::{DataKey, Event, EventKind},
     pipeline::SkipReason,
     protection::Promotion,
@@ -13,9 +12,11 @@ use swell_model::{
         BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, Rollout,
         RolloutHead, StartReason, TargetSample, WaitReason,
     },
-    units::Millis,
 };
 use swell_system::cron::utc_text;
+use swell_values::units::Millis;
+
+use crate::traffic::judgment::{self, Compared};
 
 /// The options when only a person can make the rollout continue.
 const PROMOTE_OR_ABORT: &str = "promote or abort";
@@ -391,7 +392,7 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
 
 /// Rounds a deadline up for display: to whole seconds, or to tens of seconds if it is longer than a
 /// minute.
-pub(crate) fn rounded(deadline: Millis) -> Millis {
+pub fn rounded(deadline: Millis) -> Millis {
     Millis(deadline.0.next_multiple_of(if deadline.0 > 60_000 { 10_000 } else { 1000 }))
 }
 
@@ -484,7 +485,7 @@ fn event_sentence(event: &Event) -> Option<String> {
             &Compared::default(),
         ),
         EventKind::PipelinePushSkipped => {
-            super::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned()
+            crate::pipeline::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned()
         }
         _ => loss(&LossReason::named(data(DataKey::Reason))?, "the runner"),
     })
@@ -500,7 +501,7 @@ pub fn event_why(event: &Event) -> Option<String> {
         return Some(format!("{rejection}: {}", rejection.hint()));
     }
     if let Some(sentence) = fleet_sentence(event)
-        .or_else(|| super::secret::secret_sentence(event))
+        .or_else(|| crate::access::secret::secret_sentence(event))
         .or_else(|| event_sentence(event))
         .or_else(|| judgment::event_sentence(event))
     {
@@ -535,15 +536,16 @@ pub fn event_why(event: &Event) -> Option<String> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::*;
-    use swell_model::{
+    use swell_records::rejection::Rejection;
+    use swell_values::{
         digest::Digest,
-        event::{EventSeq, Subject},
+        event_seq::EventSeq,
         principal::{Principal, Role},
-        rejection::Rejection,
-        rollout::TargetSample,
-        units::{Millis, Timestamp},
+        subject::Subject,
+        units::Timestamp,
     };
+
+    use super::*;
 
     #[test]
     fn coded_reasons_of_events_are_sentences() {

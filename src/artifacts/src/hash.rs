@@ -8,7 +8,7 @@ use std::{
 
 use sha2::{Digest as _, Sha256};
 
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// Hashes a whole file.
 ///

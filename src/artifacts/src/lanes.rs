@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hyper::HeaderMap;
 
-use swell_model::distribution::early_requests_max;
+use swell_wire::distribution::early_requests_max;
 
 /// The header with which an agent marks a request that nothing waits for.
 pub const EARLY_HEADER: &str = "priority";

@@ -28,7 +28,8 @@ use futures::{
 };
 
 use super::store::{ContentStore, StoreError};
-use swell_model::{build::excerpt::first_error, digest::Digest, interfaces::LogChunk};
+use swell_values::digest::Digest;
+use swell_wire::build::{excerpt::first_error, messages::LogChunk};
 
 /// Maximum raw bytes in one chunk. A longer line of output is split.
 pub const CHUNK_BYTES_MAX: usize = 16 << 10;
@@ -356,7 +357,7 @@ fn unpack(packed: &[u8]) -> io::Result<Vec<LogChunk>> {
 mod tests {
     use super::*;
     use crate::store::{Embedded, EmbeddedOptions, stream_of};
-    use swell_model::units::Timestamp;
+    use swell_values::units::Timestamp;
 
     fn chunk(start: u64, text: &str) -> LogChunk {
         let end = start + text.len() as u64;

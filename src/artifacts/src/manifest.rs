@@ -9,7 +9,7 @@ use super::{
     pack::Packed,
     pieces::{self, CONTENT_BYTES_MAX},
 };
-use swell_model::{
+use swell_values::{
     digest::Digest,
     ids::{BuildId, PipelineName},
     units::Timestamp,

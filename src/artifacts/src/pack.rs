@@ -38,7 +38,7 @@ use super::{
     pieces::{Content, ContentHasher},
     tree::{self, NamesBudget, Root, as_path},
 };
-use swell_model::{digest::Digest, units::ByteSize};
+use swell_values::{digest::Digest, units::ByteSize};
 
 /// Options of packing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use sha2::{Digest as _, Sha256};
 
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// The shortest piece: 1 MiB.
 pub const PIECE_BYTES_MIN: u64 = 1 << 20;

@@ -13,7 +13,7 @@ use hyper::{
 };
 
 use super::store::{ContentStore, StoreError, Stored};
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// A response body. At most one read buffer (256 KiB) of it is in memory.
 pub type ContentBody = UnsyncBoxBody<Bytes, std::io::Error>;

@@ -39,4 +39,4 @@ pub use replicated::Replicated;
 pub use s3::S3Store;
 pub use s3_settings::{S3Settings, S3SettingsError};
 pub use servers::Voters;
-pub use swell_model::content::Level;
+pub use swell_records::cluster::Level;

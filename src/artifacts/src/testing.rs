@@ -21,7 +21,7 @@ use super::{
     pieces::ContentHasher,
     serve::ContentBody,
 };
-use swell_model::units::Timestamp;
+use swell_values::units::Timestamp;
 
 /// Bytes that look random but are the same in each run.
 pub fn noise(size: usize) -> Vec<u8> {

@@ -34,8 +34,8 @@ use super::{
     pieces::CONTENT_BYTES_MAX,
     tree::{self, NamesBudget},
 };
-use swell_model::digest::Digest;
 use swell_system::disk_space::{self, SpaceError};
+use swell_values::digest::Digest;
 
 /// Maximum ratio of an upload's unpacked size to its compressed size. Programs and text reach 3 to
 /// 20, and zeros 30,000.

@@ -1,9 +1,7 @@
 //! Verifies the hash chain over the events of a backup, which may have gaps.
 
-use swell_model::{
-    digest::Digest,
-    event::{Event, EventSeq, follow_chain},
-};
+use swell_records::event::{Event, follow_chain};
+use swell_values::{digest::Digest, event_seq::EventSeq};
 
 /// The chain's hash after the events so far. It is `None` after a gap.
 pub(crate) struct Chain(Option<Digest>);

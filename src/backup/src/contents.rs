@@ -11,15 +11,15 @@ use swell_artifacts::{
     segments::{Limits, SegmentReader, list},
     store::{ContentStore, StoreError},
 };
-use swell_model::{
+use swell_records::{
     archive::ArchiveSegment,
     backup::{RecoveryPoint, essential_content},
     cluster::Cluster,
-    digest::Digest,
     server::Servers,
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan},
 };
 use swell_storage::View;
+use swell_values::digest::Digest;
 
 /// Number of objects that are looked up concurrently. Each lookup may take a round trip to a bucket
 /// or another server.

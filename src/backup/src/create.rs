@@ -26,18 +26,13 @@ use crate::{
     keys::Recipients,
 };
 use swell_artifacts::store::{ByteStream, ContentStore, StoreError, Stored};
-use swell_model::{
-    backup::BackupManifest,
-    cluster::Cluster,
-    command::ClusterAction,
-    digest::Digest,
-    event::EventSeq,
-    interfaces::{Proposal, Proposer as _},
-    principal::Principal,
-    tables::Table,
-};
 use swell_raft::Node;
+use swell_records::{
+    backup::BackupManifest, cluster::Cluster, command::ClusterAction, tables::Table,
+};
 use swell_storage::{EventStore, EventsError, View, dump};
+use swell_values::{digest::Digest, event_seq::EventSeq, principal::Principal};
+use swell_wire::interfaces::{Proposal, Proposer as _};
 
 const EVENTS_AT_ONCE: usize = 256;
 /// Size and number of the chunks that are buffered for a client. Writing blocks while the buffer is

@@ -3,9 +3,11 @@
 use std::{io, path::PathBuf};
 
 use swell_artifacts::store::StoreError;
-use swell_model::{digest::Digest, event::EventSeq, interfaces::ProposeError, tables::TablesError};
+use swell_records::tables::TablesError;
 use swell_storage::StorageError;
 use swell_system::{disk_space::SpaceError, files::FileError};
+use swell_values::{digest::Digest, event_seq::EventSeq};
+use swell_wire::interfaces::ProposeError;
 
 pub(crate) type Result<T, E = BackupError> = std::result::Result<T, E>;
 

@@ -15,12 +15,12 @@ use crate::{
     error::{BackupError, Result, damaged},
     keys::{Recipients, RecoveryKey},
 };
-use swell_model::{
+use swell_records::{
     backup::{BackupManifest, BackupTotals, RecoveryPoint},
-    digest::Digest,
     tables::Table,
 };
 use swell_storage::codec;
+use swell_values::digest::Digest;
 
 /// The first bytes, with the version of this format.
 pub(crate) const MAGIC: [u8; 15] = *b"swell backup 1\n";

@@ -12,7 +12,7 @@ use age::{pq, secrecy::ExposeSecret as _};
 use zeroize::Zeroizing;
 
 use crate::error::{BackupError, Result};
-use swell_model::backup::recipients_in;
+use swell_records::backup::recipients_in;
 use swell_system::files::failed;
 
 const RECIPIENTS_MAX: usize = 16;

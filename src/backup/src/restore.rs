@@ -17,15 +17,15 @@ use crate::{
     keys::RecoveryKey,
 };
 use swell_artifacts::store::{ContentStore, Scrubbed};
-use swell_model::{
+use swell_raft::offline::OfflineFolder;
+use swell_records::{
     backup::{BackupManifest, RecoveryPoint},
-    digest::Digest,
-    event::{Event, EventSeq},
+    event::Event,
     tables::Table,
 };
-use swell_raft::offline::OfflineFolder;
 use swell_storage::dump;
 use swell_system::{disk_space::check_space, files::failed};
+use swell_values::{digest::Digest, event_seq::EventSeq};
 
 /// Objects that are listed at once.
 const PAGE: usize = 1000;

@@ -18,12 +18,9 @@ use crate::{
     error::{BackupError, Result},
     keys::Recipients,
 };
-use swell_model::{
+use swell_records::{
     backup::{BackupManifest, BackupSchedule, BackupStatus},
     command::ClusterAction,
-    interfaces::{Proposal, Proposer as _},
-    principal::Principal,
-    units::Millis,
 };
 use swell_storage::View;
 use swell_system::{
@@ -31,6 +28,8 @@ use swell_system::{
     disk_space::check_space,
     files::{create_folder, failed},
 };
+use swell_values::{principal::Principal, units::Millis};
+use swell_wire::interfaces::{Proposal, Proposer as _};
 
 /// The file name of a backup, as a time format. Files with other names are left alone.
 const NAME: &str = "swell-%Y-%m-%dT%H%M%SZ.backup";

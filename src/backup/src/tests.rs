@@ -8,16 +8,15 @@ use crate::{
     format::{MAGIC, Section, Writer},
 };
 use swell_artifacts::store::{Embedded, EmbeddedOptions};
-use swell_model::{
+use swell_raft::offline::OfflineFolder;
+use swell_records::{
     backup::{BackupManifest, RecoveryPoint},
     cluster::Cluster,
-    digest::Digest,
-    event::{Event, EventKind, EventSeq, Subject},
-    principal::Principal,
+    event::{Event, EventKind},
     tables::Table,
 };
-use swell_raft::offline::OfflineFolder;
 use swell_storage::{EventStore, dump};
+use swell_values::{digest::Digest, event_seq::EventSeq, principal::Principal, subject::Subject};
 
 const RECORD: &[u8] = b"\0\0\0\x01k\0\0\0\x01v";
 

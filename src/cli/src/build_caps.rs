@@ -4,13 +4,9 @@
 use clap::{Args, value_parser};
 
 use super::flag_values::cpus;
-use swell_model::{
-    build::{
-        Resources,
-        caps::{BuildCaps, BuildLimits},
-    },
-    units::{ByteSize, Millis},
-};
+use swell_records::build::Resources;
+use swell_values::units::{ByteSize, Millis};
+use swell_wire::build::caps::{BuildCaps, BuildLimits};
 
 /// Limits of each build on a runner.
 #[derive(Debug, Clone, Args)]

@@ -16,7 +16,7 @@ use super::{
     output::ColorChoice,
 };
 use swell_client::Url;
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// The name of the project file.
 pub const PROJECT_FILE: &str = ".swell.toml";

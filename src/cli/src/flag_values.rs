@@ -1,7 +1,8 @@
 //! Parsers for flag values that have no type in the model. Each error message shows the expected
 //! form.
 
-use swell_model::{fleet::PortRange, units::Millis};
+use swell_records::fleet::PortRange;
+use swell_values::units::Millis;
 
 /// Parses `NAME=VALUE`. The name must not be empty.
 pub fn key_value(text: &str) -> Result<(String, String), String> {

@@ -3,7 +3,7 @@
 
 use jiff::{Timestamp as Moment, tz::TimeZone};
 
-use swell_model::units::{ByteSize, Millis};
+use swell_values::units::{ByteSize, Millis};
 
 /// Minimum similarity for a name to be suggested (Jaro-Winkler, 0 to 1).
 const SIMILARITY_MIN: f64 = 0.8;

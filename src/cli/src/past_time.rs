@@ -10,7 +10,7 @@ use jiff::{
 };
 
 use super::failure::{Failure, Result};
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// A time as it was typed.
 #[derive(Debug, Clone, Copy)]

@@ -7,7 +7,7 @@ use anyhow::Result;
 use serde::Serialize;
 
 use crate::roles::MemberArgs;
-use swell_model::backup::{BackupManifest, RecoveryPoint};
+use swell_records::backup::{BackupManifest, RecoveryPoint};
 
 /// A backup and its key
 #[derive(Debug, Clone, clap::Args)]

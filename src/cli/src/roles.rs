@@ -8,10 +8,10 @@ use super::{
     build_caps::BuildCapsArgs,
     flag_values::{cpus, election_timeout, host_port, key_value, port_range},
 };
-use swell_model::{
-    fleet::PortRange,
+use swell_records::fleet::PortRange;
+use swell_values::{
     ids::{EnvironmentName, ServerName},
-    routing::table::ServiceKey,
+    service::ServiceKey,
     units::{ByteSize, Millis},
 };
 

@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 
 use super::{failure::Failure, human};
-use swell_api::{fleet_requests::TargetFilter, page::Page};
+use swell_api::{fleet::requests::TargetFilter, page::Page};
 use swell_client::{Client, Request, api};
 
 /// How many names are compared.

@@ -10,9 +10,9 @@ use crate::{
     error::{ClientError, ErrorKind, Result},
 };
 use swell_api::cluster::AuthorityView;
-use swell_model::digest::Digest;
 use swell_security::tls::pinned_client_config;
 use swell_system::error_chain::chain;
+use swell_values::digest::Digest;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 

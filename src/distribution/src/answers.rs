@@ -25,12 +25,10 @@ use super::{
     remote::{Reader, TARGET_HEADER},
     state::State,
 };
+use crate::selector::{ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, UPLOAD_WAIT_MS, UPLOADS_MAX};
 use swell_artifacts::lanes::{Lanes, is_early};
-use swell_model::{
-    digest::Digest,
-    distribution::{ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, UPLOAD_WAIT_MS, UPLOADS_MAX},
-};
 use swell_system::error_chain::chain;
+use swell_values::digest::Digest;
 
 /// Uploads are paced in chunks of this size. A shorter chunk is charged the same, so tiny requests
 /// cannot be used to flood.

@@ -25,12 +25,9 @@ use swell_artifacts::{
     manifest::Manifest,
     pieces::{piece_length, piece_ranges},
 };
-use swell_model::{
-    digest::Digest,
-    distribution::{ArtifactRef, PieceSet},
-    units::ByteSize,
-};
 use swell_system::{disk_space, files::failed};
+use swell_values::{digest::Digest, units::ByteSize};
+use swell_wire::distribution::{ArtifactRef, PieceSet};
 
 /// A directory of archives. Its methods block.
 #[derive(Debug, Clone)]

@@ -19,11 +19,8 @@ use super::{
     state::State,
 };
 use swell_artifacts::manifest::Manifest;
-use swell_model::{
-    digest::Digest,
-    distribution::{ArtifactRef, evicted},
-    units::ByteSize,
-};
+use swell_values::{digest::Digest, units::ByteSize};
+use swell_wire::distribution::{ArtifactRef, evicted};
 
 /// How long a permission from a server is cached. A revoked agent can get pieces for at most this
 /// long after its session has ended.

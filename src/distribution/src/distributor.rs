@@ -19,11 +19,8 @@ use super::{
     state::{Download, Options, State},
 };
 use swell_artifacts::manifest::Manifest;
-use swell_model::{
-    digest::Digest,
-    distribution::{ArtifactRef, DistributionPlan, FetchReport},
-    ids::PipelineName,
-};
+use swell_values::{digest::Digest, ids::PipelineName};
+use swell_wire::distribution::{ArtifactRef, DistributionPlan, FetchReport};
 
 /// Fetches artifacts for one target, and serves them to others.
 pub struct Distributor {

@@ -12,8 +12,8 @@ use super::{
     exchange,
     state::{Download, State},
 };
-use swell_model::distribution::{ArtifactRef, Urgency};
 use swell_system::error_chain::chain;
+use swell_wire::distribution::{ArtifactRef, Urgency};
 
 /// Delay before a failed early fetch is retried. The retry comes sooner if a pipeline starts to
 /// need the artifact.

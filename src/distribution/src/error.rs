@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use reqwest::StatusCode;
 
 use swell_artifacts::manifest::ManifestError;
-use swell_model::{digest::Digest, units::ByteSize};
 use swell_system::{disk_space::DiskSpace, files::FileError};
+use swell_values::{digest::Digest, units::ByteSize};
 
 /// Why an artifact was not fetched. The pieces that arrived stay for the next attempt.
 #[derive(Debug, thiserror::Error)]

@@ -21,10 +21,9 @@ use super::{
     remote::Remote,
     state::{Download, State},
 };
-use swell_model::distribution::{
-    ANNOUNCE_EVERY_MS, FetchRole, FetchedBytes, Outcome, Peer, PieceSet, Request, Selector, Source,
-};
+use crate::selector::{ANNOUNCE_EVERY_MS, Outcome, Request, Selector, Source};
 use swell_system::{backoff::Backoff, error_chain::chain};
+use swell_wire::distribution::{FetchRole, FetchedBytes, Peer, PieceSet};
 
 /// Maximum interval between polls of the selector, so that its time-based decisions are carried
 /// out.

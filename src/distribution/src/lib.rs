@@ -36,6 +36,7 @@ mod limits;
 mod listener;
 mod news;
 mod remote;
+pub mod selector;
 mod state;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::{Instant, sleep_until};
 
-use swell_model::units::ByteSize;
+use swell_values::units::ByteSize;
 
 /// Timeout for transferring one piece of 1 to 16 MiB. Both the sender and the receiver apply it.
 pub(crate) const PIECE_WITHIN: Duration = Duration::from_secs(60);

@@ -6,7 +6,8 @@ use std::{collections::VecDeque, sync::Mutex};
 use tokio::sync::Notify;
 
 use super::limits::lock;
-use swell_model::{distribution::FetchReport, ids::RolloutId};
+use swell_values::ids::RolloutId;
+use swell_wire::distribution::FetchReport;
 
 /// Maximum number of rollouts with a pending report, and of machines in each list of a report.
 /// Beyond it, the oldest report is dropped, and a list is truncated.

@@ -14,12 +14,9 @@ use swell_artifacts::{
     lanes::{EARLY_HEADER, EARLY_PRIORITY},
     manifest::MANIFEST_BYTES_MAX,
 };
-use swell_model::{
-    digest::Digest,
-    distribution::{FetchedBytes, Peer},
-    ids::TargetName,
-};
 use swell_security::PeerKey;
+use swell_values::{digest::Digest, ids::TargetName};
+use swell_wire::distribution::{FetchedBytes, Peer};
 
 /// The header in which a target gives its name to a cache.
 pub(crate) const TARGET_HEADER: &str = "swell-target";

@@ -18,14 +18,14 @@ use super::{
     news::News,
     upstream::Upstream,
 };
-use swell_model::{
+use swell_security::PeerKey;
+use swell_session::Servers;
+use swell_values::{
     digest::Digest,
-    distribution::{ArtifactRef, DistributionPlan},
     ids::{PipelineName, RolloutId, TargetName},
     units::ByteSize,
 };
-use swell_security::PeerKey;
-use swell_session::Servers;
+use swell_wire::distribution::{ArtifactRef, DistributionPlan};
 
 /// Maximum number of concurrent early fetches. Each takes two connections to every neighbor.
 const EARLY_AT_ONCE: usize = 4;

@@ -16,7 +16,7 @@ use crate::{
     error::GitError,
     files,
 };
-use swell_model::repository::{CommitId, RefUpdate};
+use swell_records::repository::{CommitId, RefUpdate};
 
 const SIGNATURE_V2: &str = "# v2 git bundle";
 const SIGNATURE_V3: &str = "# v3 git bundle";

@@ -26,7 +26,7 @@ use crate::{
     key_file::{self, KeyFile},
     process::{Child, GRACE, Prepared},
 };
-use swell_model::{pipeline::Transport, repository::CommitId};
+use swell_records::{pipeline::Transport, repository::CommitId};
 
 /// Timeout for a command that works on the local disk.
 pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(120);

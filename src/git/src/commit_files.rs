@@ -6,7 +6,8 @@ use crate::{
     command::{Git, Invocation},
     error::GitError,
 };
-use swell_model::{event::cut, repository::CommitId, units::Timestamp};
+use swell_records::repository::CommitId;
+use swell_values::{text::cut, units::Timestamp};
 
 /// Maximum total length of the paths that one push changed, in bytes. Path filters cannot be
 /// applied to a larger push.

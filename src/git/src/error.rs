@@ -2,8 +2,9 @@
 
 use std::{io, path::PathBuf, time::Duration};
 
-use swell_model::{pipeline::AddressError, secret::SecretError};
+use swell_records::pipeline::AddressError;
 use swell_system::disk_space::NoSpace;
+use swell_wire::interfaces::SecretError;
 
 /// Why an operation on a repository failed.
 #[derive(Debug, thiserror::Error)]

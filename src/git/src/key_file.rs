@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// A tmpfs that every user may write to. Passing a descriptor would not work, because ssh closes
 /// the descriptors that it inherits.

@@ -27,9 +27,9 @@ use crate::{
     leftovers, loose_refs, packs,
     sources::{GitSettings, Remote, Sources},
 };
-use swell_model::{
-    digest::Digest, interfaces::SecretSource, repository::CommitId, units::ByteSize,
-};
+use swell_records::repository::CommitId;
+use swell_values::{digest::Digest, units::ByteSize};
+use swell_wire::interfaces::SecretSource;
 
 /// Timeout for listing a repository's refs. It is short because listing is done often and for many
 /// repositories.

@@ -1,9 +1,7 @@
 //! Validates the syntax of git's object ids and ref names.
 
-use swell_model::{
-    ids::IdError,
-    repository::{CommitId, REF_NAME_BYTES_MAX},
-};
+use swell_records::repository::{CommitId, REF_NAME_BYTES_MAX};
+use swell_values::ids::IdError;
 
 /// Parses an object id. Returns `None` for all zeros, which is how git writes "no object".
 pub fn parse_or_none(text: &str) -> Result<Option<CommitId>, IdError> {

@@ -14,10 +14,8 @@ use crate::{
     error::GitError,
     files,
 };
-use swell_model::{
-    pipeline::{Address, OpenLogins, Transport},
-    units::ByteSize,
-};
+use swell_records::pipeline::{Address, OpenLogins, Transport};
+use swell_values::units::ByteSize;
 
 /// The ssh command. It ignores the settings, keys and agent of the user who runs this process.
 /// Git's shell expands the variables.

@@ -34,17 +34,17 @@ use crate::{
     tls::ApiTls,
 };
 use swell_artifacts::{image::RegistrySettings, store::ContentStore};
-use swell_model::{
-    cluster::IdempotencyRecord,
+use swell_raft::{Node, View};
+use swell_records::{
     command::{Action, Outcome},
-    event::Subject,
-    interfaces::{LogSource, Proposal, Proposer, SessionSink},
+    idempotency::IdempotencyRecord,
     rejection::Rejection,
     tables::{Key, ReadTables, Record, key},
 };
-use swell_raft::{Node, View};
 use swell_repositories::{Commits, HostedRepositories};
 use swell_security::ServerIdentity;
+use swell_values::subject::Subject;
+use swell_wire::interfaces::{LogSource, Proposal, Proposer, SessionSink};
 
 /// Maximum number of requests that read the archive concurrently; further ones queue. Each read may
 /// hold a few dozen MiB.

@@ -8,10 +8,9 @@
 use serde_json::{Map, Value, json};
 
 use crate::reads::page::LIMIT_MAX;
-use swell_model::{
-    build::BuildState, ids::NAME_BYTES_MAX, image::IMAGE_NAME_BYTES_MAX,
-    pipeline_file::FILE_BYTES_MAX, rollout::RolloutState, trigger::Provider,
-};
+use swell_pipeline_file::FILE_BYTES_MAX;
+use swell_records::{build::BuildState, rollout::RolloutState, trigger::Provider};
+use swell_values::{ids::NAME_BYTES_MAX, image::IMAGE_NAME_BYTES_MAX};
 
 const NAME: &str = r"[a-z0-9](\.?[a-z0-9_-])*";
 /// Pattern of a decimal number that always fits in 64 bits.

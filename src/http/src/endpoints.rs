@@ -24,7 +24,7 @@ use crate::{
         triggers, why,
     },
 };
-use swell_model::principal::Role;
+use swell_values::principal::Role;
 
 /// An endpoint that the OpenAPI document describes.
 pub struct Documented {

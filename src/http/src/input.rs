@@ -14,7 +14,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::{auth::caller::Caller, problem::Problem};
-use swell_model::{command::IDEMPOTENCY_KEY_BYTES_MAX, digest::Digest};
+use swell_records::command::IDEMPOTENCY_KEY_BYTES_MAX;
+use swell_values::digest::Digest;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The largest JSON body, in bytes.

@@ -48,9 +48,9 @@ pub use metrics::declarations::METRICS;
 pub use routes::{openapi, router, rules};
 pub use secrets::Secrets;
 pub use serve::serve;
-pub use swell_api::condition::describe as describe_condition;
 pub use swell_api::event::event_json;
 pub use swell_system::metrics::Metric;
+pub use swell_views::condition::describe as describe_condition;
 pub use tls::{ApiTls, CertificateError, CertificateFiles, GivenCertificate};
 
 use app::App;

@@ -15,14 +15,13 @@ use serde::Serialize;
 
 use swell_api::problem::ProblemView;
 use swell_artifacts::store::StoreError;
-use swell_model::{
-    interfaces::ProposeError,
+use swell_records::{
     rejection::{Rejection, RuleError},
-    secret::SecretError,
     server::ServerRejection,
     tables::TablesError,
 };
 use swell_repositories::ResolveError;
+use swell_wire::interfaces::{ProposeError, SecretError};
 
 /// An error response. It is boxed so that results stay small.
 #[derive(Debug, Clone, Serialize)]
@@ -350,7 +349,7 @@ impl From<StoreError> for Problem {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{event::Subject, ids::RolloutId};
+    use swell_values::{ids::RolloutId, subject::Subject};
 
     #[test]
     fn conflict_names_holder_and_hint() {

@@ -44,7 +44,7 @@ use crate::{
     problem::Problem,
 };
 use swell_api::problem::ProblemView;
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 const DOCUMENT_PATH: &str = "/openapi.json";
 

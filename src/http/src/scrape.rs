@@ -3,25 +3,28 @@
 use std::collections::BTreeMap;
 
 use crate::{app::App, metrics::declarations as metric, problem::Problem};
-use swell_model::{
+use swell_raft::View;
+use swell_records::{
     backup::BackupStatus,
     build::{
         BuildCount, BuildState, Resources,
         cache::{CacheResult, CacheTotals},
-        queue::QueueStatus,
     },
     cluster::Cluster,
     condition::{ConditionKind, RecordedCondition},
-    distribution::FetchTotals,
     fleet::connected,
     rollout::{OpenRollout, RolloutHead, RolloutState},
-    server::{ServerState, health::Survey, majority::failure_tolerance},
+    server::ServerState,
     tables::{ReadTables, key},
     token::next_machine_expiry,
-    units::Timestamp,
 };
-use swell_raft::View;
+use swell_rules::{
+    build::queue::QueueStatus,
+    server::{health::Survey, majority::failure_tolerance},
+};
 use swell_system::{clock::unix_ms, metrics::Scrape};
+use swell_values::units::Timestamp;
+use swell_wire::distribution::FetchTotals;
 
 /// All metrics, in the text format of Prometheus.
 pub async fn text(app: &App) -> Result<String, Problem> {

@@ -10,21 +10,18 @@ use std::{
 use futures::future::BoxFuture;
 
 use swell_integrations::vault::{Vault, VaultError};
-use swell_model::{
-    digest::Digest,
-    event::Subject,
-    ids::SecretName,
-    interfaces::{Proposal, Proposer, SecretSource},
-    principal::Principal,
-    rejection::RuleError,
-    secret::{
-        Content, NewVersion, Purpose, SecretAction, SecretError, SecretValue,
-        access::{self, Granted},
-    },
-};
 use swell_raft::Node;
+use swell_records::{
+    rejection::RuleError,
+    secret::{Content, NewVersion, Purpose, SecretAction},
+};
+use swell_rules::secret::access::{self, Granted};
 use swell_security::{IdentityError, SealKey};
 use swell_system::clock::unix_ms;
+use swell_values::{
+    digest::Digest, ids::SecretName, principal::Principal, secret::SecretValue, subject::Subject,
+};
+use swell_wire::interfaces::{Proposal, Proposer, SecretError, SecretSource};
 
 /// Within this period, all reads of one version for one user produce a single event. Reads can be
 /// frequent, because repositories are polled and anybody can call a webhook.

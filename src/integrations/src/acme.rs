@@ -17,16 +17,16 @@ use instant_acme::{
 use reqwest::{Certificate, Client};
 
 use crate::client::{self, Destination};
-use swell_model::{
+use swell_records::{
     certificate::{Account, Authority, HostCertificate, HostName, Issued, OrderError},
-    interfaces::{CertificateOrders, SecretSource},
     secret::Purpose,
-    units::Millis,
 };
 use swell_security::{
     SealKey,
     site::{SiteCertificate, key_and_request},
 };
+use swell_values::units::Millis;
+use swell_wire::interfaces::{CertificateOrders, SecretSource};
 
 const REQUEST_TIMEOUT: Millis = Millis::from_secs(20);
 const ANSWER_BYTES_MAX: usize = 64 << 10;

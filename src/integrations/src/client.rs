@@ -4,7 +4,7 @@ use std::{error::Error as _, io, iter, time::Duration};
 
 use reqwest::{Certificate, Client, Response, redirect};
 
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// The kind of address that a client is for.
 pub(crate) enum Destination {

@@ -8,9 +8,7 @@ use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
 use crate::client::{self, Destination};
-use swell_model::{
-    digest::Digest,
-    interfaces::SecretSource,
+use swell_records::{
     secret::Purpose,
     trigger::{
         Forge, Provider,
@@ -18,6 +16,8 @@ use swell_model::{
     },
 };
 use swell_system::error_chain;
+use swell_values::digest::Digest;
+use swell_wire::interfaces::SecretSource;
 
 /// How long a forge may take to answer. Only the head of its answer is read.
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);

@@ -9,10 +9,9 @@ use crate::{
     client::{self, Destination},
     prometheus::{Prometheus, PrometheusError, PrometheusSettings},
 };
-use swell_model::{
-    interfaces::{GateClient, QueryError},
-    units::Millis,
-};
+use swell_records::rollout::QueryError;
+use swell_values::units::Millis;
+use swell_wire::interfaces::GateClient;
 
 /// Timeout of a request to an instance. Only the head of the answer is read.
 const CHECK_TIMEOUT: Millis = Millis::from_secs(5);

@@ -13,9 +13,10 @@ use reqwest::{Client, Request, Url, header::AUTHORIZATION};
 use tokio::sync::Semaphore;
 
 use crate::client::{self, Destination};
-use swell_model::{interfaces::QueryError, units::Millis};
+use swell_records::rollout::QueryError;
 use swell_security::tokens;
 use swell_system::clock::unix_ms;
+use swell_values::units::Millis;
 
 const TIMEOUT: Millis = Millis::from_secs(10);
 /// Maximum concurrent queries across all rollouts. Prometheus runs 20 at a time by default, and has

@@ -18,9 +18,10 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::client::{self, Destination};
-use swell_model::secret::{SecretValue, VALUE_BYTES_MAX, VaultReference};
+use swell_records::secret::VaultReference;
 use swell_security::tokens;
 use swell_system::{error_chain::chain, sockets::is_loopback};
+use swell_values::secret::{SecretValue, VALUE_BYTES_MAX};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 1 << 20;

@@ -14,14 +14,14 @@ use crate::{
     chat,
     client::{self, Destination},
 };
-use swell_model::{
+use swell_records::{
     event::Event,
-    ids::ReceiverName,
-    interfaces::NotificationReceiver,
     notification::{Notification, Topic},
 };
 use swell_security::hook_signatures::hmac_sha256;
 use swell_system::{clock::unix_ms, error_chain};
+use swell_values::ids::ReceiverName;
+use swell_wire::interfaces::NotificationReceiver;
 
 /// Maximum number of webhooks. Each one reads the event log separately.
 const RECEIVERS_MAX: usize = 16;

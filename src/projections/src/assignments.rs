@@ -10,27 +10,27 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
+use swell_records::{
     change::AppliedBatch,
     cluster::Cluster,
-    digest::Digest,
     fleet::{
         Environment, EnvironmentMembers, PortLeases, Target, chunk::chunk_of,
         observation::AssignedBy,
     },
+    release::{Artifact, Release, release_key},
+    rollout::{Deployment, OpenRollout, Rollout},
+    tables::{ReadTables, Scan, TablesError, key},
+};
+use swell_rules::assignment::{self, assigned_sets};
+use swell_values::{
+    digest::Digest,
     ids::{
         DeploymentId, EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName,
         TargetName,
     },
-    release::{Artifact, Release, release_key},
-    rollout::{
-        Deployment, OpenRollout, Rollout,
-        assignment::{
-            self, DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion,
-            assigned_sets,
-        },
-    },
-    tables::{ReadTables, Scan, TablesError, key},
+};
+use swell_wire::desired::{
+    DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion,
 };
 
 mod updates;

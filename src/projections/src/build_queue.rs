@@ -3,16 +3,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use swell_model::{
-    build::{
-        Build, OpenBuild, QueuedBuild, Resources, Runner,
-        schedule::{PipelineUsage, RunnerCapacity, SchedulerInput},
-    },
+use swell_records::{
+    build::{Build, OpenBuild, QueuedBuild, Resources, Runner},
     change::{AppliedBatch, Change},
-    ids::{BuildId, PipelineName, RunnerName},
     pipeline::Pipeline,
     tables::{KeyPart, ReadTables, Scan, Table, TablesError, key},
-    units::Timestamp,
+};
+use swell_rules::build::schedule::{PipelineUsage, RunnerCapacity, SchedulerInput};
+use swell_values::{
+    ids::{BuildId, PipelineName, RunnerName},
+    units::{ByteSize, Timestamp},
 };
 
 /// A running attempt.
@@ -218,7 +218,6 @@ impl BuildQueue {
 impl Reserved {
     fn left_of(self, total: Resources) -> Resources {
         let cpu_millis = u32::try_from(self.cpu_millis).unwrap_or(u32::MAX);
-        total
-            .less(Resources { cpu_millis, memory: swell_model::units::ByteSize(self.memory_bytes) })
+        total.less(Resources { cpu_millis, memory: ByteSize(self.memory_bytes) })
     }
 }

@@ -12,18 +12,21 @@ use std::{
 use roaring::RoaringBitmap;
 
 use crate::{assignments::Assignments, targets::Targets};
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
-    digest::Digest,
-    distribution::{
-        ArtifactRef, DistributionPlan, Neighborhood, Participant, Peer, PlannedArtifact, Swarm,
-        fetch_role, is_fetched_by_all, stall_spread_ms,
-    },
     fleet::{Target, is_cache},
-    ids::{EnvironmentName, RolloutId},
     release::{Artifact, Release, release_key},
     rollout::RolloutHead,
     tables::{KeyPart, ReadTables, Table, TablesError, key},
+};
+use swell_rules::distribution::Neighborhood;
+use swell_values::{
+    digest::Digest,
+    ids::{EnvironmentName, RolloutId},
+};
+use swell_wire::distribution::{
+    ArtifactRef, DistributionPlan, Participant, Peer, PlannedArtifact, Swarm, fetch_role,
+    is_fetched_by_all, stall_spread_ms,
 };
 
 /// The other projections, which must have been updated with the same batches.

@@ -6,10 +6,8 @@ use std::{
     sync::Arc,
 };
 
-use swell_model::{
-    change::AppliedBatch,
-    event::{Event, EventSeq, Subject},
-};
+use swell_records::{change::AppliedBatch, event::Event};
+use swell_values::{event_seq::EventSeq, subject::Subject};
 
 /// One event with its encoded form.
 #[derive(Debug, Clone, PartialEq)]

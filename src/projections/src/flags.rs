@@ -7,13 +7,13 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
     flag::{FlagSet, FlagValues},
     fleet::members,
-    ids::{EnvironmentName, PipelineName},
     tables::{KeyPart, ReadTables, SCAN_RECORDS_MAX, Scan, Table, TablesError},
 };
+use swell_values::ids::{EnvironmentName, PipelineName};
 
 /// The flags of all environments that have any.
 #[derive(Debug, Default)]

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
-    ids::RepositoryName,
     repository::Repository,
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
+use swell_values::ids::RepositoryName;
 
 /// Maximum number of moved refs that are tracked per repository. If more have moved, the caller
 /// reads all refs.
@@ -118,11 +118,9 @@ pub fn moved_by(change: &Change) -> Option<(RepositoryName, String)> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{
-        apply::testing::{World, commit, name},
-        command::RepositoryAction,
-        repository::RefUpdate,
-    };
+    use swell_records::repository::{RefUpdate, RepositoryAction};
+    use swell_rules::testing::{World, commit};
+    use swell_values::testing::name;
 
     #[test]
     fn moves_are_known_since_the_start_and_until_there_are_too_many() {

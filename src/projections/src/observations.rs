@@ -6,12 +6,12 @@ use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
     fleet::observation::{Progress, ReadReports, Report, ReportsHash},
-    ids::DeploymentId,
     tables::{Key, KeyPart, Table, TablesError},
 };
+use swell_values::ids::DeploymentId;
 
 /// One report's contribution to the [`ReportsHash`] of its target. A fleet has one for each target
 /// and deployment, so this must be small.

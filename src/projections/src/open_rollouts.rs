@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
-    ids::RolloutId,
-    rollout::{
-        OpenRollout, RolloutHead, RolloutPlanTargets,
-        decide::{ChangedInputs, RolloutInputs},
-    },
+    rollout::{OpenRollout, RolloutHead, RolloutPlanTargets},
     tables::{ReadTables, TablesError, key},
 };
+use swell_rules::rollout::decide::{ChangedInputs, RolloutInputs};
+use swell_values::ids::RolloutId;
 
 /// The running and the waiting rollouts.
 #[derive(Debug, Clone, PartialEq, Default)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
     fleet::{self, LostTargets, chunk::TargetChunk},
     tables::{KeyPart, ReadTables, Scan, Table, TablesError},

@@ -6,12 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
     fleet::{PortRange, Target},
-    ids::TargetName,
     tables::{KeyPart, ReadTables, Scan, Table, TablesError},
 };
+use swell_values::ids::TargetName;
 
 /// Every target's record.
 #[derive(Debug, Clone, PartialEq, Default)]

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
-    ids::TaskId,
     tables::{KeyPart, ReadTables, SCAN_RECORDS_MAX, Scan, Table, TablesError, key},
-    task::{OpenTask, TaskRun, messages::AssignedTask},
+    task::{OpenTask, TaskRun},
 };
+use swell_values::ids::TaskId;
+use swell_wire::task::messages::AssignedTask;
 
 /// The runs for which a target has something to do.
 #[derive(Debug, Default)]

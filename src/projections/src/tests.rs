@@ -5,26 +5,26 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
-    apply::testing::{FILE, World, artifact, commit, info, lost, name, phase_record},
+use swell_pipeline_file::PipelineFile;
+use swell_records::{
     build::{AttemptEnd, Build, OpenBuild, Phase},
     change::{AppliedBatch, Change},
     command::*,
-    digest::Digest,
     fleet::{
         CACHE_LABEL, EnvironmentEdit, PeerInfo, PortRange, Target, TargetInfo,
-        observation::{AssignedBy, Observation, Progress, Report},
+        observation::{AssignedBy, Observation, Progress, Report, ReportsHash},
     },
-    ids::*,
-    pipeline_file::PipelineFile,
     repository::{CommitId, Ref, RefUpdate, Repository},
-    rollout::{
-        OpenRollout, Purpose, Rollout, RolloutState, Verdict,
-        assignment::{DesiredReader, DesiredTarget},
-    },
+    rollout::{OpenRollout, Purpose, Rollout, RolloutState, Verdict},
     tables::{MemoryTables, ReadTables, SCAN_RECORDS_MAX, Scan, Table, Tables, key},
-    units::Millis,
 };
+use swell_rules::{
+    assignment::DesiredReader,
+    context::Applied,
+    testing::{FILE, World, artifact, commit, info, lost, phase_record},
+};
+use swell_values::{digest::Digest, ids::*, testing::name, units::Millis};
+use swell_wire::desired::DesiredTarget;
 
 use crate::{
     assignments::Assignments,
@@ -78,7 +78,7 @@ impl History {
 
     /// Returns the batches that were applied from position `from` on.
     fn applied_since(&self, from: usize) -> Vec<AppliedBatch> {
-        let batch = |(number, applied): (usize, &swell_model::apply::Applied)| AppliedBatch {
+        let batch = |(number, applied): (usize, &Applied)| AppliedBatch {
             index: 1000 + (from + number) as u64,
             changes: applied.changes.clone(),
             events: applied.events.iter().cloned().map(std::sync::Arc::new).collect(),
@@ -563,8 +563,7 @@ fn observations_hash_equals_the_sum_over_reports() {
     let mut history = History::new(7);
     (0..COMMANDS).for_each(|_| history.step());
     let observations = Observations::from_tables(&history.world.tables).unwrap();
-    let mut known: std::collections::BTreeMap<u32, swell_model::fleet::observation::ReportsHash> =
-        Default::default();
+    let mut known: std::collections::BTreeMap<u32, ReportsHash> = Default::default();
     history
         .world
         .tables

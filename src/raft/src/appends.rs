@@ -85,12 +85,10 @@ fn is_awaited(entry: &Entry) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use swell_model::{
-        clock::MonotonicTime,
-        command::{Command, EnvironmentAction},
-        principal::Principal,
-        units::Timestamp,
+    use swell_records::{
+        cluster::clock::MonotonicTime, command::Command, fleet::EnvironmentAction,
     };
+    use swell_values::{principal::Principal, units::Timestamp};
 
     use super::*;
     use crate::types::{Commands, Ticket, Vote};

@@ -9,19 +9,19 @@ use super::{
     folder::{EVENTS, LOG, SNAPSHOTS, STATE},
     format::{first_vote, sole_voter},
 };
-use swell_model::{
-    apply::apply,
+use swell_records::{
     cluster::Cluster,
     command::{Command, Outcome},
-    digest::Digest,
-    event::{Event, EventSeq},
+    event::Event,
     rejection::RuleError,
     tables::{Key, ReadTables, Tables},
 };
+use swell_rules::apply::apply;
 use swell_storage::{
     EventStore, StateStore, StateTx, StorageError, View, checkpoint::SnapshotStore, log::RaftLog,
     state::Applied,
 };
+use swell_values::{digest::Digest, event_seq::EventSeq};
 
 /// The data directory of one server, and how far its history has been filled.
 pub struct BulkFolder {

@@ -8,12 +8,10 @@ use std::{
 };
 
 use futures::future::join_all;
-use swell_model::{
-    clock::{MonotonicTime, majority_time},
-    units::{Millis, Timestamp},
-};
 use swell_peers::{Channel, Method};
+use swell_records::cluster::clock::{MonotonicTime, majority_time};
 use swell_system::clock::unix_ms;
+use swell_values::units::{Millis, Timestamp};
 
 use crate::consensus::Consensus;
 

@@ -10,8 +10,8 @@ use std::{
 
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 use serde::{Serialize, de::DeserializeOwned};
-use swell_model::interfaces::ProposeError;
 use swell_peers::{Method, Peers};
+use swell_wire::interfaces::ProposeError;
 use tokio::sync::watch;
 
 use crate::{

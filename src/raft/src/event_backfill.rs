@@ -9,9 +9,10 @@ use std::{
 };
 
 use futures::future::{join_all, ready};
-use swell_model::event::{Event, EventSeq, follow_chain};
 use swell_peers::{Channel, Method, Peers};
+use swell_records::event::{Event, follow_chain};
 use swell_storage::events::{EventsError, Gap};
+use swell_values::event_seq::EventSeq;
 use tokio::task::spawn_blocking;
 
 use crate::{

@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use super::{View, wake_limit::WakeLimit};
-use swell_model::change::AppliedBatch;
+use swell_records::change::AppliedBatch;
 
 /// How long batches beyond the bound are kept for a starting subscriber. This is several times as
 /// long as reading a fleet of 50,000 targets with 20 pipelines each.

@@ -11,11 +11,11 @@ use std::{
 };
 
 use openraft::EntryPayload;
-use swell_model::{
+use swell_records::{
     command::Action,
     server::{FeatureLevels, ServerAction, Servers},
-    upgrade,
 };
+use swell_rules::upgrade;
 use swell_storage::{
     EventStore, StateStore, StorageError, checkpoint::SnapshotStore, log::RaftLog, state::StateDb,
 };

@@ -12,7 +12,7 @@ use openraft::{BasicNode, EntryPayload, impls::leader_id_std::LeaderId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::types::{Commands, Entry, LogId, Membership, Ticket, Vote};
-use swell_model::command::Command;
+use swell_records::command::Command;
 use swell_storage::codec;
 
 /// A log id.
@@ -202,8 +202,8 @@ fn members_of(record: MembersRecord) -> io::Result<openraft::Membership<u64, Bas
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{
-        command::RepositoryAction,
+    use swell_records::repository::RepositoryAction;
+    use swell_values::{
         principal::{Principal, Role},
         units::Timestamp,
     };

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use swell_model::{cluster::Cluster, digest::Digest, event::EventSeq};
 use swell_peers::{Channel, Method};
+use swell_records::cluster::Cluster;
 use swell_storage::{EventStore, StateStore};
+use swell_values::{digest::Digest, event_seq::EventSeq};
 
 /// Asks for [`History::chain_head`].
 pub const CHAIN_HEAD: Method<EventSeq, Option<Digest>> =

@@ -29,20 +29,20 @@ use super::{
     stop_signal::StopSignal,
     types::{Answers, Commands, Entry, LogId, Membership, Snapshot, SnapshotMeta, Ticket, Types},
 };
-use swell_model::{
-    apply::apply,
+use swell_records::{
     change::{AppliedBatch, Change},
     cluster::Cluster,
-    event::EventSeq,
     rejection::RuleError,
     tables::{Key, ReadTables},
 };
+use swell_rules::apply::apply;
 use swell_storage::{
     EventStore, StateStore, StateTx,
     checkpoint::{SnapshotDir, SnapshotStore},
     log::FlushedLog,
     state::{Applied, StateDb},
 };
+use swell_values::event_seq::EventSeq;
 
 /// Maximum number of entries in one transaction, which stays in memory until it is committed.
 const BATCH_ENTRIES_MAX: usize = 64;

@@ -10,8 +10,8 @@ use std::{
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{BasicNode, ChangeMembers, EntryPayload, Instant as _, Precondition};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use swell_model::interfaces::ProposeError;
 use swell_peers::{Channel, Method};
+use swell_wire::interfaces::ProposeError;
 
 use crate::{
     consensus::{Consensus, retry, since_majority},

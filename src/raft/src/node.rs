@@ -31,16 +31,12 @@ use super::{
     stop_signal::StopSignal,
     threads::ConsensusThreads,
 };
-use swell_model::{
-    command::Outcome,
-    digest::Digest,
-    event::EventSeq,
-    interfaces::{Proposal, ProposeError, Proposer},
-    server::{Servers, feature_level::check_action},
-    units::Timestamp,
-};
 use swell_peers::Peers;
+use swell_records::{command::Outcome, server::Servers};
+use swell_rules::server::feature_level::check_action;
 use swell_storage::{EventStore, PlantedBug, View, log::RaftLog, size_of_dir};
+use swell_values::{digest::Digest, event_seq::EventSeq, units::Timestamp};
+use swell_wire::interfaces::{Proposal, ProposeError, Proposer};
 
 /// How long [`Node::shutdown`] waits for each of its steps.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);

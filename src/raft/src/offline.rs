@@ -14,7 +14,8 @@ use super::{
     machine::{apply_entry, last_event, position},
     types::{Entry, LogId, Membership, Vote},
 };
-use swell_model::{change::AppliedBatch, cluster::Cluster, upgrade};
+use swell_records::{change::AppliedBatch, cluster::Cluster};
+use swell_rules::upgrade;
 use swell_storage::{EventStore, StateStore, state::Applied};
 use swell_system::crash;
 
@@ -195,11 +196,11 @@ mod tests {
 
     use super::*;
     use crate::{Node, Options, format::encode_entry, types::Commands};
-    use swell_model::{
+    use swell_records::{
         command::{ClusterAction, Command},
-        event::{EventSeq, follow_chain},
-        principal::Principal,
+        event::follow_chain,
     };
+    use swell_values::{event_seq::EventSeq, principal::Principal};
 
     #[tokio::test]
     async fn sole_voter_keeps_entries_that_it_did_not_know_to_be_committed() {

@@ -14,12 +14,9 @@ use crate::{
     consensus::Consensus,
     writes::{WriteResult, Writer},
 };
-use swell_model::{
-    clock::MonotonicTime,
-    command::Command,
-    interfaces::{Proposal, ProposeError},
-    units::Timestamp,
-};
+use swell_records::{cluster::clock::MonotonicTime, command::Command};
+use swell_values::units::Timestamp;
+use swell_wire::interfaces::{Proposal, ProposeError};
 
 /// The longest time that a group waits for a proposal that went directly to consensus. That
 /// proposal's task may be running on busy threads.

@@ -73,8 +73,8 @@ pub async fn is_damaged(snapshot: SnapshotDir) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use swell_model::digest::Digest;
     use swell_storage::checkpoint::FileRecord;
+    use swell_values::digest::Digest;
 
     use super::*;
 

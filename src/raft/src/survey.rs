@@ -5,16 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::{join_all, ready};
 use serde::{Serialize, de::DeserializeOwned};
-use swell_model::{
-    digest::Digest,
-    event::EventSeq,
-    server::{
-        Servers,
-        health::{ServerReport, Survey},
-    },
-    tables::TablesError,
-};
 use swell_peers::{Channel, Method, PeerError};
+use swell_records::{server::Servers, tables::TablesError};
+use swell_rules::server::health::{ServerReport, Survey};
+use swell_values::{digest::Digest, event_seq::EventSeq};
 
 use crate::{history::CHAIN_HEAD, node::Node};
 

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
-use swell_model::{
+use swell_records::{
     command::{Command, Outcome},
     rejection::Rejection,
 };

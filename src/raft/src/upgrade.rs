@@ -25,13 +25,11 @@ use super::{
     options::Options,
     types::Vote,
 };
-use swell_model::{
-    event::EventSeq,
-    server::Servers,
-    upgrade::election::{Decision, Standing, decide},
-};
 use swell_peers::{Channel, Method, Peers};
+use swell_records::server::Servers;
+use swell_rules::upgrade::election::{Decision, Standing, decide};
 use swell_system::files::{Survives, replace};
+use swell_values::event_seq::EventSeq;
 
 /// The file beside the log that has the id of the server that this one backs.
 const BACKS_FILE: &str = "BACKS";

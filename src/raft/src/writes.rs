@@ -14,14 +14,14 @@ use std::{
 
 use openraft::{alias::WriteResponderOf, errors::ClientWriteError};
 use serde::{Deserialize, Serialize};
-use swell_model::{
-    cluster::Epoch,
+use swell_peers::{Channel, Method};
+use swell_records::{
     command::{Action, ClusterAction, Command, Outcome},
-    interfaces::ProposeError,
     rejection::Rejection,
 };
-use swell_peers::{Channel, Method};
 use swell_storage::PlantedBug;
+use swell_values::ids::Epoch;
+use swell_wire::interfaces::ProposeError;
 
 use crate::{
     clocks::Clocks,

@@ -337,7 +337,7 @@ mod tests {
 
     use super::*;
     use crate::places::Places;
-    use swell_model::principal::Principal;
+    use swell_values::principal::Principal;
 
     const IDLE: Duration = Duration::from_secs(1);
 

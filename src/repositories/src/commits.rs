@@ -11,14 +11,14 @@ use std::{
 use tokio::sync::Mutex;
 
 use swell_git::{CommitFiles, GitError, Mirrors};
-use swell_model::{
-    ids::RepositoryName,
-    interfaces::ProposeError,
+use swell_raft::Node;
+use swell_records::{
     pipeline::{Pipeline, Source},
     repository::{CommitId, Ref, Repository},
     tables::{ReadTables as _, TablesError, key},
 };
-use swell_raft::Node;
+use swell_values::ids::RepositoryName;
+use swell_wire::interfaces::ProposeError;
 
 /// Minimum interval between two fetches of one repository on behalf of read-only requests. It keeps
 /// requests for made-up commits from flooding a forge.

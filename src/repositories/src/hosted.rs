@@ -35,12 +35,9 @@ use swell_git::{
     command::{Git, local_refs},
     files, leftovers,
 };
-use swell_model::{
-    ids::RepositoryName,
-    principal::Principal,
-    repository::{Bundle, CommitId},
-};
+use swell_records::repository::{Bundle, CommitId};
 use swell_system::disk_space::{self, DiskSpace, NoSpace};
+use swell_values::{ids::RepositoryName, principal::Principal};
 
 /// The largest pack that one push may send, in bytes.
 const PUSH_BYTES_MAX: u64 = 4 << 30;

@@ -7,7 +7,7 @@ use swell_git::{
     command::{Git, NETWORK_TIMEOUT},
     loose_refs,
 };
-use swell_model::ids::RepositoryName;
+use swell_values::ids::RepositoryName;
 
 /// Packs the objects and refs that many small pushes left in a cache. Git decides whether there are
 /// enough objects, and runs only one `gc` at a time.

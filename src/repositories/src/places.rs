@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use swell_model::principal::{Principal, Role};
+use swell_values::principal::{Principal, Role};
 
 /// Slots in each pool. One pool is smaller than a server's lowest limit on transfers, and all three
 /// together are smaller than its usual limit.

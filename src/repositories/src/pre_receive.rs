@@ -39,11 +39,8 @@ use swell_git::{
     names::{exclude_each_other, is_ref_name, parse_or_none},
     process::Prepared,
 };
-use swell_model::{
-    ids::RepositoryName,
-    principal::Principal,
-    repository::{CommitId, RefUpdate},
-};
+use swell_records::repository::{CommitId, RefUpdate};
+use swell_values::{ids::RepositoryName, principal::Principal};
 
 /// Maximum bytes that the hook may send. It fits [`UPDATES_MAX`] lines of two ids and a name.
 const HOOK_BYTES_MAX: u64 = 1 << 20;

@@ -10,19 +10,15 @@ use tokio_util::io::ReaderStream;
 
 use crate::{PushRequest, PushSink, RepositoryState, SinkError};
 use swell_artifacts::store::{ContentStore, StoreError};
-use swell_model::{
-    command::RepositoryAction,
-    digest::Digest,
-    ids::RepositoryName,
-    interfaces::{Proposal, ProposeError, Proposer},
-    pipeline::{Pipeline, Source},
-    principal::Principal,
-    rejection::Rejection,
-    repository::{Bundle, BundleRange, Ref, RefUpdate, Repository},
-    tables::{ReadTables, Scan, TablesError, key},
-    units::ByteSize,
-};
 use swell_raft::{Node, View};
+use swell_records::{
+    pipeline::{Pipeline, Source},
+    rejection::Rejection,
+    repository::{Bundle, BundleRange, Ref, RefUpdate, Repository, RepositoryAction},
+    tables::{ReadTables, Scan, TablesError, key},
+};
+use swell_values::{digest::Digest, ids::RepositoryName, principal::Principal, units::ByteSize};
+use swell_wire::interfaces::{Proposal, ProposeError, Proposer};
 
 /// How long the disk may take for the next chunk of a bundle.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -270,11 +266,8 @@ fn bundles(tables: &impl ReadTables, name: &RepositoryName) -> Result<Vec<Bundle
 mod tests {
     use super::*;
     use swell_artifacts::store::{Embedded, EmbeddedOptions, stream_of};
-    use swell_model::{
-        principal::Role,
-        tables::{Key, MemoryTables, Record, SCAN_RECORDS_MAX, Tables},
-        units::Timestamp,
-    };
+    use swell_records::tables::{Key, MemoryTables, Record, SCAN_RECORDS_MAX, Tables};
+    use swell_values::{principal::Role, units::Timestamp};
 
     /// State on a disk that fails.
     struct Unreadable;

@@ -5,15 +5,18 @@ use std::{collections::BTreeMap, path::Path};
 
 use futures::future::BoxFuture;
 
-use swell_model::{
+use swell_records::{
+    rejection::Rejection,
+    repository::{Bundle, BundleRange, CommitId, RefUpdate},
+};
+use swell_rules::repository::REF_UPDATES_MAX;
+use swell_values::{
     digest::Digest,
     ids::RepositoryName,
-    interfaces::ProposeError,
     principal::Principal,
-    rejection::Rejection,
-    repository::{Bundle, BundleRange, CommitId, REF_UPDATES_MAX, RefUpdate},
     units::{ByteSize, Timestamp},
 };
+use swell_wire::interfaces::ProposeError;
 
 /// Maximum number of refs that one push may change. They all go into one command of the state
 /// machine.

@@ -7,12 +7,12 @@ use std::{
 };
 
 use crate::HostedRepositories;
-use swell_model::{
-    ids::RepositoryName,
+use swell_raft::Node;
+use swell_records::{
     repository::Repository,
     tables::{ReadTables as _, key},
 };
-use swell_raft::Node;
+use swell_values::ids::RepositoryName;
 
 /// Minimum and maximum pause between two scans.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));

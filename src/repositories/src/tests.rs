@@ -22,12 +22,14 @@ use tokio::process::Command;
 
 use crate::*;
 use swell_git::{Checkout, GitError, GitSettings, Mirrors};
-use swell_model::{
+use swell_records::{
+    rejection::Rejection,
+    repository::{Bundle, BundleRange, CommitId, RefUpdate},
+};
+use swell_values::{
     digest::Digest,
     ids::RepositoryName,
     principal::{Principal, Role},
-    rejection::Rejection,
-    repository::{Bundle, BundleRange, CommitId, RefUpdate},
     units::ByteSize,
 };
 

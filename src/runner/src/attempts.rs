@@ -19,12 +19,10 @@ use super::{
     run::Run,
 };
 use swell_git::Mirrors;
-use swell_model::{
-    ids::BuildId,
-    interfaces::{LogChunk, LogSource},
-};
 use swell_sandbox::isolation::Level;
 use swell_system::files::failed;
+use swell_values::{digest::Digest, ids::BuildId};
+use swell_wire::{build::messages::LogChunk, interfaces::LogSource};
 
 /// Why attempts cannot be run here.
 #[derive(Debug, thiserror::Error)]
@@ -100,8 +98,7 @@ impl Attempts {
 
         // Remove them in the background, because builds may have left many files.
         drop(spawn_blocking(move || folder::remove_leftovers(&leftovers)));
-        let tag = swell_model::digest::Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8]
-            .to_owned();
+        let tag = Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8].to_owned();
         let layers = Layers::beside(&root, options.caps.image_disk);
         let caches = CacheLayers::at(root.with_file_name("caches"), options.caps.caches);
         let holds = Mutex::default();

@@ -22,16 +22,15 @@ use super::{
 };
 use swell_artifacts::cache::snapshot::{Snapshot, extract};
 use swell_git::Mirror;
-use swell_model::{
-    build::{
-        AttemptEnd, Phase,
-        cache::{CacheCall, CacheOutcome, CacheResult, Lookup, Offer, OfferedCache, keys},
-    },
-    pipeline_file::PipelineFile,
-    units::{ByteSize, Millis},
+use swell_pipeline_file::PipelineFile;
+use swell_records::build::{
+    AttemptEnd, Phase,
+    cache::{CacheCall, CacheOutcome, CacheResult, Lookup, Offer, OfferedCache},
 };
 use swell_sandbox::overlay::Overlay;
 use swell_system::files::{FileError, failed};
+use swell_values::units::{ByteSize, Millis};
+use swell_wire::build::cache::keys;
 
 const LOOK_UP_WITHIN: Duration = Duration::from_secs(40);
 

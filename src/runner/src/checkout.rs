@@ -13,14 +13,11 @@ use super::{
     sources::{Tree, failed, stop_for},
 };
 use swell_git::Mirrors;
-use swell_model::{
-    build::{
-        AttemptEnd, BuildFailure, LossReason, Phase, PhaseRecord, Resources, caps::BuildLimits,
-    },
-    pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
-    units::Millis,
-};
+use swell_pipeline_file::{Diagnostic, FILE_BYTES_MAX, PipelineFile, render_all};
+use swell_records::build::{AttemptEnd, BuildFailure, LossReason, Phase, PhaseRecord, Resources};
 use swell_system::cron::schedule_mistake;
+use swell_values::units::Millis;
+use swell_wire::build::caps::BuildLimits;
 
 /// Interval between disk space checks during a checkout.
 const MEASURE_EVERY: Duration = Duration::from_millis(200);
@@ -180,7 +177,7 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
         )
     })?;
 
-    let with = |problems: &[swell_model::pipeline_file::Diagnostic]| {
+    let with = |problems: &[Diagnostic]| {
         let first = problems.first().map_or_else(String::new, |problem| {
             format!(": line {}: {}", problem.line, problem.message)
         });

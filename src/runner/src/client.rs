@@ -14,19 +14,17 @@ use super::{
     job::GitSource,
 };
 use swell_artifacts::store::ByteStream;
-use swell_model::{
-    build::{
-        assignment::AttemptKey,
-        cache::CacheCall,
-        report::{AttemptReport, UploadKind},
-    },
-    digest::Digest,
-    image::Image,
+use swell_records::{
+    build::cache::CacheCall,
     pipeline::{OpenLogins, Source},
-    secret::AttemptSecrets,
 };
 use swell_session::Servers;
 use swell_system::error_chain::chain;
+use swell_values::{digest::Digest, image::Image, secret::AttemptSecrets};
+use swell_wire::build::{
+    assignment::AttemptKey,
+    report::{AttemptReport, UploadKind},
+};
 
 /// Timeout for a server to ask the other servers how much of an upload they have.
 const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,16 +3,11 @@
 use futures::future::BoxFuture;
 
 use swell_artifacts::store::ByteStream;
-use swell_model::{
-    build::{
-        assignment::AttemptKey,
-        cache::CacheCall,
-        report::{AttemptReport, UploadKind},
-    },
-    digest::Digest,
-    image::Image,
-    pipeline::OpenLogins,
-    secret::AttemptSecrets,
+use swell_records::{build::cache::CacheCall, pipeline::OpenLogins};
+use swell_values::{digest::Digest, image::Image, secret::AttemptSecrets};
+use swell_wire::build::{
+    assignment::AttemptKey,
+    report::{AttemptReport, UploadKind},
 };
 
 /// Why the cluster did not accept a report or an upload.

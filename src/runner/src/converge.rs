@@ -16,7 +16,7 @@ use super::{
     disk::{keep_space, lacks_space},
     job::AttemptJob,
 };
-use swell_model::build::{
+use swell_wire::build::{
     assignment::{Assignment, AttemptKey},
     messages::RunnerStatus,
 };
@@ -175,11 +175,11 @@ mod tests {
     use super::*;
     use crate::{AttemptsOptions, Level};
     use swell_git::Mirrors;
-    use swell_model::{
-        build::caps::{BuildCaps, BuildLimits},
+    use swell_values::{
         ids::BuildId,
         units::{ByteSize, Millis},
     };
+    use swell_wire::build::caps::{BuildCaps, BuildLimits};
 
     const WAIT_MAX: Duration = Duration::from_secs(30);
 

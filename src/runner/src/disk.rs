@@ -15,9 +15,9 @@ use super::{
     phase_outcome::Shortage,
     run::{Run, Stop, lost},
 };
-use swell_model::units::ByteSize;
 use swell_sandbox::{runtime::is_disk_full, shim::ContainerSpec, volume::Exhausted};
 use swell_system::{disk_space, error_chain::chain, files::failed};
+use swell_values::units::ByteSize;
 
 /// The smallest volume that is worth making, in bytes.
 const VOLUME_BYTES_MIN: u64 = 8 << 20;

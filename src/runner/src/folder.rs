@@ -21,22 +21,24 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub(super) use swell_model::build::assignment::AttemptKey;
-use swell_model::{
+use swell_pipeline_file::PipelineFile;
+use swell_records::{
     build::{AttemptEnd, Build, Phase, PhaseRecord, cache::CacheKey, facts::AttemptFacts},
-    command::StoredArtifact,
-    digest::Digest,
-    ids::{BuildId, PipelineName},
-    image::Image,
-    pipeline_file::PipelineFile,
+    release::StoredArtifact,
     repository::CommitId,
-    units::{Millis, Timestamp},
 };
 use swell_sandbox::{shim::boot_id, volume::Volume};
 use swell_system::{
     files::{FileError, Survives, failed, replace},
     removal::remove_tree,
 };
+use swell_values::{
+    digest::Digest,
+    ids::{BuildId, PipelineName},
+    image::Image,
+    units::{Millis, Timestamp},
+};
+pub(super) use swell_wire::build::assignment::AttemptKey;
 
 /// Why the directory of an attempt could not be used.
 #[derive(Debug, thiserror::Error)]
@@ -353,7 +355,7 @@ fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), FolderError> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::units::ByteSize;
+    use swell_values::units::ByteSize;
 
     #[test]
     fn folder_name_leads_back_to_its_attempt() {

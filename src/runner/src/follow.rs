@@ -20,8 +20,8 @@ use super::{
     folder::Folder,
     log::{Found, LogExtent, LogReader},
 };
-use swell_model::interfaces::LogChunk;
 use swell_system::backoff::Backoff;
+use swell_wire::build::messages::LogChunk;
 
 /// The polling interval just after a log has changed, and the longest interval while it is idle.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
@@ -157,7 +157,8 @@ mod tests {
         LogWriter,
         tests::{end, folder},
     };
-    use swell_model::{build::Phase, ids::BuildId};
+    use swell_records::build::Phase;
+    use swell_values::ids::BuildId;
 
     #[tokio::test]
     async fn follower_reads_lines_as_they_are_written_and_stops_at_the_end() {

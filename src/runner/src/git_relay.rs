@@ -20,9 +20,9 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use swell_model::{digest::Digest, ids::RepositoryName};
 use swell_session::Servers;
 use swell_system::{error_chain::chain, sockets};
+use swell_values::{digest::Digest, ids::RepositoryName};
 
 /// Maximum concurrent connections; further ones wait. Each fetch uses one.
 const CONNECTIONS_MAX: usize = 256;

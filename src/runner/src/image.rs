@@ -16,14 +16,14 @@ use super::{
     layers::LayerError,
     run::{Run, Stop, lost},
 };
-use swell_model::{
-    build::{AttemptEnd, BuildFailure, Phase},
+use swell_pipeline_file::PipelineFile;
+use swell_records::build::{AttemptEnd, BuildFailure, Phase};
+use swell_sandbox::shim::ImageSpec;
+use swell_values::{
     digest::Digest,
     image::{Image, Layer, architecture},
-    pipeline_file::{self, PipelineFile},
     units::ByteSize,
 };
-use swell_sandbox::shim::ImageSpec;
 
 /// Timeout for fetching and unpacking all layers, including the wait for layers of other images.
 const READY_WITHIN: Duration = Duration::from_secs(60 * 60);
@@ -38,7 +38,7 @@ impl Run {
     /// Resolves and records the image that `file` names, unless that is already done. All phases
     /// therefore run in the same image.
     pub(super) async fn prepare_image(&mut self, file: &PipelineFile) -> Result<(), Stop> {
-        let pipeline_file::Image::Oci(name) = &file.build.image else { return Ok(()) };
+        let swell_pipeline_file::Image::Oci(name) = &file.build.image else { return Ok(()) };
         if self.record.image.is_some() {
             return Ok(());
         }

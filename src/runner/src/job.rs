@@ -2,11 +2,9 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use swell_model::{
-    build::{Build, caps::BuildCaps, network::NetworkSettings},
-    pipeline::SourceAccess,
-};
+use swell_records::{build::Build, pipeline::SourceAccess};
 use swell_sandbox::{isolation::Level, runtime::ShimRuntime};
+use swell_wire::build::{caps::BuildCaps, network::NetworkSettings};
 
 /// Where a commit is fetched from.
 #[derive(Debug, Clone)]

@@ -7,10 +7,8 @@ use quick_xml::{
     events::{BytesStart, Event},
 };
 
-use swell_model::{
-    build::test_results::{FAILED_TESTS_MAX, FailedTest, TestSummary},
-    scrub::Scrubber,
-};
+use swell_records::build::test_results::{FAILED_TESTS_MAX, FailedTest, TestSummary};
+use swell_sandbox::scrub::Scrubber;
 
 /// Maximum bytes that are kept of a name or a message.
 const NAME_BYTES_MAX: usize = 1 << 10;
@@ -157,7 +155,7 @@ fn masked(text: &str, bytes_max: usize, scrubber: &Scrubber) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::build::test_results::FAILED_TESTS_BYTES_MAX;
+    use swell_records::build::test_results::FAILED_TESTS_BYTES_MAX;
 
     fn read(xml: &str) -> (Results, Result<(), JunitError>) {
         let mut results = Results::default();

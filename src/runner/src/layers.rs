@@ -17,13 +17,13 @@ use std::{
 
 use super::folder::{FolderError, make_dir, remove_dir};
 use swell_artifacts::image::LayerPlan;
-use swell_model::{digest::Digest, units::ByteSize};
 use swell_sandbox::layer_root::write_layer;
 use swell_system::{
     disk_space,
     files::{FileError, Survives, failed, replace},
     removal::remove_tree,
 };
+use swell_values::{digest::Digest, units::ByteSize};
 
 /// Why a layer is not on this runner.
 #[derive(Debug, thiserror::Error)]

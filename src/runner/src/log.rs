@@ -14,9 +14,11 @@ use std::{
 
 use super::folder::{Folder, FolderError, make_dir, now};
 use swell_artifacts::log::{CHUNK_BYTES_MAX, from_byte};
-use swell_model::{build::Phase, interfaces::LogChunk};
+use swell_records::build::Phase;
 use swell_sandbox::spool::{Frame, OutputPolicy, SPOOL_FILE, SpoolReader, SpoolWriter, Stream};
 use swell_system::files::failed;
+use swell_values::units::Timestamp;
+use swell_wire::build::messages::LogChunk;
 
 /// Maximum total file size of all segments of an attempt, in bytes.
 pub(super) const LOG_BYTES_MAX: u64 = 256 << 20;
@@ -108,7 +110,7 @@ const TOGETHER_MS: u64 = 10;
 /// When and where a line of output began.
 #[derive(Debug, Clone, Copy)]
 struct LineOrigin {
-    at: swell_model::units::Timestamp,
+    at: Timestamp,
     stderr: bool,
     phase: Phase,
 }
@@ -387,7 +389,8 @@ impl LogExtent {
 #[allow(clippy::unwrap_used)]
 pub(super) mod tests {
     use super::*;
-    use swell_model::{command::StoredArtifact, digest::Digest, ids::BuildId, units::ByteSize};
+    use swell_records::release::StoredArtifact;
+    use swell_values::{digest::Digest, ids::BuildId, units::ByteSize};
 
     pub fn folder(root: &Path) -> Folder {
         let folder = Folder::of(root, (BuildId(1), 1));

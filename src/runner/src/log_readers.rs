@@ -8,12 +8,12 @@ use futures::{
 };
 use tokio_stream::StreamMap;
 
-use swell_model::{
+use swell_wire::{
     build::{
         assignment::AttemptKey,
-        messages::{LOG_BATCH_BYTES, LOG_READERS_MAX},
+        messages::{LOG_BATCH_BYTES, LOG_READERS_MAX, LogChunk},
     },
-    interfaces::{LogChunk, LogSource},
+    interfaces::LogSource,
 };
 
 /// The lines of a log in batches. After the log's end, the batches are empty.

@@ -7,12 +7,10 @@ use super::{
     log::segments,
     run::{Run, Stop, lost},
 };
-use swell_model::{
-    build::{
-        AttemptEnd, BuildFailure, Phase,
-        egress::{EgressEntry, EgressLedger, EgressOutcome},
-    },
-    pipeline_file::{Network, PipelineFile},
+use swell_pipeline_file::{Network, PipelineFile};
+use swell_records::build::{
+    AttemptEnd, BuildFailure, Phase,
+    egress::{EgressEntry, EgressLedger, EgressOutcome},
 };
 use swell_sandbox::{
     egress::{EgressSpec, read_ledger},

@@ -18,14 +18,8 @@ use super::{
     },
     run::{Run, Stop, lost},
 };
-use swell_model::{
-    build::{
-        OUTPUT_BYTES_MAX, Phase, PhaseRecord, Resources, caps::BuildLimits,
-        secrets::secrets_of_phase,
-    },
-    pipeline_file::PipelineFile,
-    units::{ByteSize, Millis},
-};
+use swell_pipeline_file::PipelineFile;
+use swell_records::build::{AttemptEnd, OUTPUT_BYTES_MAX, Phase, PhaseRecord, Resources};
 use swell_sandbox::{
     cgroup::Limits,
     runtime::{self, ShimHandle, ShimStatus, is_disk_full},
@@ -35,6 +29,8 @@ use swell_sandbox::{
     },
 };
 use swell_system::error_chain::chain;
+use swell_values::units::{ByteSize, Millis};
+use swell_wire::build::{caps::BuildLimits, secrets::secrets_of_phase};
 
 /// Time that a phase gets to stop on request before it is killed.
 const STOP_WITHIN: Millis = Millis::from_secs(3);
@@ -221,9 +217,7 @@ impl Run {
 
         match ended {
             Ok(Some(exit)) => Ok((exit, ended_by)),
-            Ok(None) if ended_by == EndedBy::Cancel => {
-                Err(Stop::End(swell_model::build::AttemptEnd::Canceled))
-            }
+            Ok(None) if ended_by == EndedBy::Cancel => Err(Stop::End(AttemptEnd::Canceled)),
             Ok(None) => Err(vanished(shim.dir()).await),
             Err(error) => Err(lost(format!("a container could not be watched: {}", chain(&error)))),
         }

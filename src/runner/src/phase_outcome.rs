@@ -1,11 +1,10 @@
 //! Interprets the exit of a phase: whether the build or the infrastructure is at fault, with a
 //! reason and a hint. Pure.
 
-use swell_model::{
-    build::{AttemptEnd, BuildFailure, LossReason, OUTPUT_BYTES_MAX, Phase, caps::BuildLimits},
-    units::{ByteSize, Millis},
-};
+use swell_records::build::{AttemptEnd, BuildFailure, LossReason, OUTPUT_BYTES_MAX, Phase};
 use swell_sandbox::shim::{ExitRecord, Outcome};
+use swell_values::units::{ByteSize, Millis};
+use swell_wire::build::caps::BuildLimits;
 
 /// Maximum characters of a script that are quoted in a message.
 const SCRIPT_CHARS_MAX: usize = 60;
@@ -247,8 +246,8 @@ pub(super) fn cut(mut text: String) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::units::Timestamp;
     use swell_sandbox::shim::Failure;
+    use swell_values::units::Timestamp;
 
     const INPUT: PhaseInput<'_> = PhaseInput {
         phase: Phase::Test,

@@ -10,8 +10,8 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster::{Cluster, ClusterError};
-use swell_model::build::{assignment::AttemptKey, report::AttemptReport};
 use swell_system::backoff::Backoff;
+use swell_wire::build::{assignment::AttemptKey, report::AttemptReport};
 
 /// The initial and the maximum delay before a report is retried.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));

@@ -20,20 +20,15 @@ use super::{
     transfer::{stream_of_file, upload},
 };
 use swell_artifacts::{hash::digest_of_file, log::LogEncoder};
-use swell_model::{
-    build::{
-        AttemptEnd, LossReason, Phase, PhaseRecord,
-        facts::AttemptFacts,
-        report::{AttemptReport, UploadKind},
-    },
-    command::StoredArtifact,
-    digest::Digest,
-    scrub::Scrubber,
-    secret::AttemptSecrets,
-    units::Millis,
+use swell_records::{
+    build::{AttemptEnd, LossReason, Phase, PhaseRecord, facts::AttemptFacts},
+    release::StoredArtifact,
 };
+use swell_sandbox::scrub::Scrubber;
 use swell_sandbox::shim::boot_id;
 use swell_system::{error_chain::chain, files::failed};
+use swell_values::{digest::Digest, secret::AttemptSecrets, units::Millis};
+use swell_wire::build::report::{AttemptReport, UploadKind};
 
 /// How long to wait for the servers to answer a report before returning to the caller, which
 /// retries. This is longer than a leader election takes.

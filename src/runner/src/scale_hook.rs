@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use super::session::Connection;
-use swell_model::build::messages::PoolAdvice;
+use swell_wire::build::messages::PoolAdvice;
 
 /// Time after which the program is killed with its children.
 const ENDS_WITHIN: Duration = Duration::from_secs(300);

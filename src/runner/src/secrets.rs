@@ -10,12 +10,11 @@ use super::{
     cluster::ClusterError,
     run::{Run, Stop, lost},
 };
-use swell_model::{
-    build::{AttemptEnd, BuildFailure, LossReason, Phase, secrets::secrets_of},
-    pipeline_file::PipelineFile,
-    scrub::Scrubber,
-};
+use swell_pipeline_file::PipelineFile;
+use swell_records::build::{AttemptEnd, BuildFailure, LossReason, Phase};
+use swell_sandbox::scrub::Scrubber;
 use swell_sandbox::shim::ShimSecrets;
+use swell_wire::build::secrets::secrets_of;
 
 /// How long the request is retried while no server or Vault answers.
 const WAIT_MAX: Duration = Duration::from_secs(120);

@@ -17,7 +17,7 @@ use super::{
     session::Connection,
 };
 use swell_git::Mirrors;
-use swell_model::build::{Resources, messages::RunnerInfo};
+use swell_records::build::{Resources, RunnerInfo};
 use swell_session::{Servers, SessionError};
 
 /// The pause after a panic, before the attempts are adopted again.

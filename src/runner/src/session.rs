@@ -9,19 +9,20 @@ use tokio::{
 };
 
 use super::{client::ApiClient, log_readers::LogReaders};
-use swell_model::{
+use swell_records::build::RunnerInfo;
+use swell_session::{Client, Session, SessionError, refusal_text};
+use swell_system::backoff::Backoff;
+use swell_wire::{
     build::{
         assignment::Assignment,
         messages::{
-            PoolAdvice, RUNNER_HEARTBEAT_EVERY, RunnerInfo, RunnerRefusal, RunnerStatus,
-            RunnerToServer, ServerToRunner,
+            PoolAdvice, RUNNER_HEARTBEAT_EVERY, RunnerRefusal, RunnerStatus, RunnerToServer,
+            ServerToRunner,
         },
     },
     interfaces::LogSource,
-    wire::{PROTOCOL_VERSION, Refusal},
+    protocol::{PROTOCOL_VERSION, Refusal},
 };
-use swell_session::{Client, Session, SessionError, refusal_text};
-use swell_system::backoff::Backoff;
 
 /// The initial and the maximum delay before reconnecting. The maximum is well within the grace
 /// period that a restarted server allows.

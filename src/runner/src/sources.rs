@@ -13,7 +13,7 @@ use super::{
     transfer::{fetch_logins, fetch_source},
 };
 use swell_git::{Checkout, GitError, Mirror, Mirrors};
-use swell_model::{
+use swell_records::{
     build::{AttemptEnd, BuildFailure, LossReason, Phase},
     pipeline::{
         Address, Source,

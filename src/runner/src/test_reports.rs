@@ -17,16 +17,13 @@ use super::{
     transfer::upload,
 };
 use swell_artifacts::store::stream_of;
-use swell_model::{
-    build::{
-        Phase,
-        report::UploadKind,
-        test_results::{FailedTest, TestSummary},
-    },
-    digest::Digest,
-    scrub::Scrubber,
-    units::ByteSize,
+use swell_records::build::{
+    Phase,
+    test_results::{FailedTest, TestSummary},
 };
+use swell_sandbox::scrub::Scrubber;
+use swell_values::{digest::Digest, units::ByteSize};
+use swell_wire::build::report::UploadKind;
 
 /// Maximum size of one report. Toward the total limit each report counts as at least one block,
 /// which bounds their number.

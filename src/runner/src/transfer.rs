@@ -15,12 +15,10 @@ use tokio_util::io::ReaderStream;
 use super::cluster::{Cluster, ClusterError};
 use swell_artifacts::store::ByteStream;
 use swell_git::GitError;
-use swell_model::{
-    build::{assignment::AttemptKey, report::UploadKind},
-    digest::Digest,
-    pipeline::OpenLogins,
-};
+use swell_records::pipeline::OpenLogins;
 use swell_system::backoff::Backoff;
+use swell_values::digest::Digest;
+use swell_wire::build::{assignment::AttemptKey, report::UploadKind};
 
 /// Bytes of a file that are read at once.
 const READ_BYTES: usize = 256 << 10;

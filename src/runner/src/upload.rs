@@ -27,15 +27,18 @@ use swell_artifacts::{
     pack::{self, PackError, PackOptions, Packed},
     store::{ByteStream, stream_of},
 };
-use swell_model::{
-    build::{AttemptEnd, BuildFailure, Phase, PhaseRecord, report::UploadKind},
-    command::StoredArtifact,
-    digest::Digest,
+use swell_pipeline_file::{Image, PipelineFile};
+use swell_records::{
+    build::{AttemptEnd, BuildFailure, Phase, PhaseRecord},
     image::IMAGES_ONLY_FILE,
-    pipeline_file::{Image, PipelineFile},
-    units::{ByteSize, Millis, Timestamp},
+    release::StoredArtifact,
 };
 use swell_system::error_chain::chain;
+use swell_values::{
+    digest::Digest,
+    units::{ByteSize, Millis, Timestamp},
+};
+use swell_wire::build::report::UploadKind;
 
 /// Minimum time allowed for packing and uploading, even if less of the attempt's timeout is left.
 const UPLOAD_WITHIN_MIN: Duration = Duration::from_secs(5 * 60);

@@ -18,6 +18,7 @@ pub mod isolation;
 pub mod layer_root;
 pub mod overlay;
 pub mod runtime;
+pub mod scrub;
 pub mod shim;
 pub mod spool;
 pub mod syscalls;

@@ -29,8 +29,8 @@ use super::shim::{
     CHILD_PID_FILE, ENVIRONMENT, ExitRecord, ProcessRef, READY_LINE, ReapError, RecordError,
     SHIM_PID_FILE, ShimSecrets, ShimSpec, SpecError, read_exit, read_process, reap, write_spec,
 };
-use swell_model::units::ByteSize;
 use swell_system::disk_space::{self, DiskSpace};
+use swell_values::units::ByteSize;
 
 /// Timeout for a new shim to write its pid file and report that it is ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);

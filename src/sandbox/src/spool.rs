@@ -20,7 +20,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use swell_model::units::Timestamp;
+use swell_values::units::Timestamp;
 
 const MAGIC: &[u8; 8] = b"SWSPOOL1";
 const HEADER_LEN: u64 = 16;

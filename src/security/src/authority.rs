@@ -6,14 +6,13 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SerialNumber,
     SubjectPublicKeyInfo,
 };
-use swell_model::{
-    digest::Digest,
-    identity::{AUTHORITIES_KEPT, Authority, Claims, Credentials, certificate_lifetime},
-    ids::TokenId,
-    principal::Role,
-    units::Timestamp,
+use swell_records::{
+    authority::{AUTHORITIES_KEPT, Authority},
+    identity::Claims,
 };
 use swell_system::clock::unix_ms;
+use swell_values::{digest::Digest, ids::TokenId, principal::Role, units::Timestamp};
+use swell_wire::identity::{Credentials, certificate_lifetime};
 use time::{Duration, OffsetDateTime};
 
 use crate::{certificate::PublicKey, error::IdentityError, seal::SealKey, tokens::TokensError};

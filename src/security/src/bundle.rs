@@ -13,8 +13,8 @@ use aws_lc_rs::{
     signature::{ED25519, UnparsedPublicKey},
 };
 use rustls::pki_types::{SubjectPublicKeyInfoDer, pem::PemObject as _};
-use swell_model::digest::Digest;
 use swell_system::files::{FileError, failed};
+use swell_values::digest::Digest;
 
 /// The bytes that precede the key in the DER encoding of every Ed25519 public key (RFC 8410).
 pub(crate) const ED25519_PREFIX: [u8; 12] =

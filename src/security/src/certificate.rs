@@ -9,11 +9,8 @@ use rustls::{
     pki_types::{CertificateDer, UnixTime, pem::PemObject as _},
     server::ParsedCertificate,
 };
-use swell_model::{
-    digest::Digest,
-    identity::{AUTHORITIES_KEPT, Claims},
-    principal::Role,
-};
+use swell_records::{authority::AUTHORITIES_KEPT, identity::Claims};
+use swell_values::{digest::Digest, principal::Role};
 use x509_parser::parse_x509_certificate;
 
 use crate::error::IdentityError;

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use swell_model::principal::Role;
 use swell_system::files::FileError;
+use swell_values::principal::Role;
 
 use crate::tokens::TokensError;
 

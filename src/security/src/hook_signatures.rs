@@ -4,7 +4,8 @@
 use aws_lc_rs::{constant_time, hmac};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use swell_model::{digest::Digest, trigger::Provider, units::Timestamp};
+use swell_records::trigger::Provider;
+use swell_values::{digest::Digest, units::Timestamp};
 
 /// Maximum difference between a signed timestamp and this server's clock, as Standard Webhooks
 /// suggests.

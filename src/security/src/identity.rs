@@ -18,12 +18,10 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use serde::{Deserialize, Serialize};
-use swell_model::{
-    digest::Digest,
-    identity::{Claims, Credentials, JoinAnswer, is_renewal_due},
-    units::Timestamp,
-};
+use swell_records::identity::Claims;
 use swell_system::clock::unix_ms;
+use swell_values::{digest::Digest, units::Timestamp};
+use swell_wire::identity::{Credentials, JoinAnswer, is_renewal_due};
 use zeroize::Zeroizing;
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 use crate::error::IdentityError;
 

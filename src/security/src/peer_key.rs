@@ -11,7 +11,7 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer},
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 use zeroize::Zeroizing;
 
 use crate::{

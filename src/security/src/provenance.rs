@@ -10,7 +10,7 @@ use crate::{
     error::IdentityError,
     seal::SealKey,
 };
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 const PAYLOAD_TYPE: &str = "application/vnd.in-toto+json";
 

@@ -10,7 +10,7 @@ use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},
     hmac,
 };
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 use zeroize::Zeroizing;
 
 use crate::{error::IdentityError, identity_files, tokens::TokensError};

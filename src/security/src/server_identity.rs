@@ -8,7 +8,8 @@ use std::{
 };
 
 use rustls::{ClientConfig, ServerConfig, pki_types::CertificateDer};
-use swell_model::identity::{Authority, Claims, Credentials, JoinAnswer};
+use swell_records::{authority::Authority, identity::Claims};
+use swell_wire::identity::{Credentials, JoinAnswer};
 
 use crate::{
     authority,

@@ -13,7 +13,7 @@ use rustls::{
 };
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
-use swell_model::units::Timestamp;
+use swell_values::units::Timestamp;
 
 /// The reason for which a certificate cannot be served.
 #[derive(Debug, thiserror::Error)]

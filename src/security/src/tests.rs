@@ -8,11 +8,12 @@ use rustls::{
     server::ResolvesServerCert,
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use swell_model::{
-    digest::Digest,
-    identity::{AUTHORITIES_KEPT, Authority, Claims, JoinAnswer},
-    principal::Role,
+use swell_records::{
+    authority::{AUTHORITIES_KEPT, Authority},
+    identity::Claims,
 };
+use swell_values::{digest::Digest, principal::Role};
+use swell_wire::identity::JoinAnswer;
 use tempfile::{TempDir, tempdir};
 
 use crate::{

@@ -18,7 +18,7 @@ use rustls::{
     },
     version::TLS13,
 };
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 use crate::certificate::verify_server;
 

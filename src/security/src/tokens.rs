@@ -7,8 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use swell_model::{digest::Digest, principal::Role};
 use swell_system::files::{self, FileError, Survives, failed};
+use swell_values::{digest::Digest, principal::Role};
 
 /// Number of random bytes in a secret. It equals the size of the hash by which secrets are
 /// compared.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// The longest wait that a server may ask for.
 const RETRY_AFTER_MAX: Millis = Millis::from_secs(600);
@@ -56,6 +56,8 @@ fn spread(most: Duration, random: f64) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use swell_records::fleet::TARGET_GRACE;
+
     use super::*;
     use crate::Client;
 
@@ -73,10 +75,7 @@ mod tests {
     #[test]
     fn agent_is_back_before_its_target_counts_as_lost() {
         let longest = AGENT.after_loss(Duration::MAX, 1.0);
-        assert!(
-            longest + 2 * Client::AGENT.step_timeout
-                < swell_model::fleet::TARGET_GRACE.as_duration()
-        );
+        assert!(longest + 2 * Client::AGENT.step_timeout < TARGET_GRACE.as_duration());
     }
 
     #[test]

@@ -11,12 +11,12 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 
-use swell_model::principal::Role;
 use swell_security::{
     Identity,
     protocols::{AGENT_SESSION, HTTP1},
 };
 use swell_system::error_chain::chain;
+use swell_values::principal::Role;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -10,9 +10,10 @@ use tokio::{
 };
 
 use crate::{credential, error::SessionError};
-use swell_model::identity::{Applicant, JoinAnswer};
+use swell_records::identity::Applicant;
 use swell_security::{Identity, IdentityError, JoinToken, MachineKey};
 use swell_system::backoff::Backoff;
+use swell_wire::identity::JoinAnswer;
 
 /// How long a join is retried while no server accepts it.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);

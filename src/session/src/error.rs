@@ -8,12 +8,9 @@ use tokio_tungstenite::tungstenite::{
     http::{HeaderMap, StatusCode, header::RETRY_AFTER},
 };
 
-use swell_model::{
-    principal::Role,
-    units::Millis,
-    wire::{PROTOCOL_VERSION, Refusal},
-};
 use swell_system::error_chain::chain;
+use swell_values::{principal::Role, units::Millis};
+use swell_wire::protocol::{PROTOCOL_VERSION, Refusal};
 
 /// Why a session could not be opened, or ended.
 #[derive(Debug, thiserror::Error)]

@@ -23,10 +23,8 @@ use crate::{
     credential::{Credential, Transport},
     error::SessionError,
 };
-use swell_model::{
-    principal::Role,
-    wire::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX, SILENCE_MAX},
-};
+use swell_values::principal::Role;
+use swell_wire::protocol::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX, SILENCE_MAX};
 
 /// A kind of client that opens sessions, with its limits.
 #[derive(Debug, Clone, Copy)]

@@ -12,7 +12,7 @@ use tokio::{
 use tokio_tungstenite::tungstenite::Message;
 
 use super::*;
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Said(String);

@@ -17,7 +17,7 @@ use super::{
     StorageError, files,
     state::{Applied, StateDb, applied_of_checkpoint},
 };
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 const DATABASE: &str = "db";
 const MANIFEST: &str = "manifest.json";

@@ -17,7 +17,7 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use swell_model::tables::{Key, KeyPart};
+use swell_records::tables::{Key, KeyPart};
 
 /// The version of the format of values that is written.
 pub const FORMAT: u8 = 1;

@@ -10,7 +10,7 @@ use std::{
 use serde::Serialize;
 
 use super::codec::encode;
-use swell_model::tables::{Key, ReadTables, Record, Scan, Tables, TablesError};
+use swell_records::tables::{Key, ReadTables, Record, Scan, Tables, TablesError};
 
 /// Counts of reads and writes. Sizes are those of the encoded values, as they are on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

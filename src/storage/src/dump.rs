@@ -4,7 +4,7 @@
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{StorageError, View, rocks, state::StateDb};
-use swell_model::tables::Table;
+use swell_records::tables::Table;
 
 /// A run ends with the record that brings it to this size.
 const RUN_BYTES: usize = 1 << 20;

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 
 use super::records;
-use swell_model::tables::{Record, Table, TablesError};
+use swell_records::tables::{Record, Table, TablesError};
 
 /// Maximum bytes of cached writes. Beyond this size, the whole cache is cleared.
 const BYTES_MAX: usize = 2 << 20;

@@ -6,7 +6,7 @@ use std::{cmp::Ordering, marker::PhantomData};
 use rocksdb::{ColumnFamily, DB, DBRawIterator, ReadOptions};
 
 use super::codec::{self, encode_key, end_of_prefix};
-use swell_model::tables::{Record, Scan, Table, TablesError};
+use swell_records::tables::{Record, Scan, Table, TablesError};
 
 pub(super) fn failed(tried: &'static str, table: Table, cause: impl ToString) -> TablesError {
     TablesError::Failed { tried, table, cause: cause.to_string() }

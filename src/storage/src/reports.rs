@@ -4,7 +4,7 @@
 use serde::Deserialize as _;
 
 use super::codec::{self, CodecError, FORMAT};
-use swell_model::fleet::observation::{Observation, Report};
+use swell_records::fleet::observation::{Observation, Report};
 
 /// The bytes that [`codec::encode`] writes before the target of an [`Observation`]. `BEFORE_REPORT`
 /// has the bytes between the target and the report.
@@ -55,12 +55,11 @@ mod tests {
 
     use super::*;
     use crate::{StateStore, state::Applied};
-    use swell_model::{
+    use swell_records::{
         fleet::observation::{AssignedBy, Progress, ReadReports, ReportOrigin, TargetFailure},
-        ids::AgentId,
         tables::{MemoryTables, Tables as _},
-        units::Timestamp,
     };
+    use swell_values::{ids::AgentId, units::Timestamp};
 
     /// An observation whose report depends on the bits of `variant`. They change the first field, a
     /// field in the middle, an optional field and the last field.

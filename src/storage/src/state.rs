@@ -25,7 +25,7 @@ use rocksdb::{
 };
 
 use super::{StorageError, open_database::OpenDatabase, recent_writes::RecentWrites, rocks};
-use swell_model::tables::Table;
+use swell_records::tables::Table;
 
 const META: &str = "meta";
 const APPLIED_INDEX: &[u8] = b"applied_index";

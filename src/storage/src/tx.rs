@@ -14,7 +14,7 @@ use super::{
     records::{self, KeyRange, failed},
     state::{Applied, StateDb},
 };
-use swell_model::{
+use swell_records::{
     cluster::Cluster,
     tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError},
 };

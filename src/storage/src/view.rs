@@ -10,7 +10,7 @@ use super::{
     reports::ReportDecoder,
     state::{Committed, StateDb},
 };
-use swell_model::{
+use swell_records::{
     fleet::observation::{Observation, ReadReports, Report},
     tables::{Key, ReadTables, Record, Scan, TablesError},
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swell_model::event::EventKind;
+use swell_records::event::EventKind;
 
 use super::text::{capitalized, code, documented_lines, table};
 use crate::repository;
@@ -14,7 +14,7 @@ This page lists every kind of event that a cluster records, by the name that `sw
 API show. Routine events are small steps and housekeeping, which `swell changes` leaves out.";
 
 pub fn page() -> Vec<String> {
-    let source = repository::read("src/model/src/event_kind.rs");
+    let source = repository::read("src/model/records/src/event/kind.rs");
     let lines = documented_lines(&source);
     let mut by_noun: BTreeMap<&str, Vec<Vec<String>>> = BTreeMap::new();
     for kind in EventKind::ALL {

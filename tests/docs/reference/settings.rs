@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use clap::{Arg, CommandFactory as _};
 use serde::de::DeserializeOwned;
 use swell_cli::{Cli, KEYS, role_file};
+use swell_wire::build::network::NetworkSettings;
 
 use super::text::{code, link, prose, split_default, table};
 use crate::repository;
@@ -179,7 +180,7 @@ fn accepted_keys(table: &Table) -> BTreeSet<String> {
         "content" => refusal::<swell_artifacts::store::ContentSettings>(value),
         "git" => refusal::<swell_git::GitSettings>(value),
         "limits" | "listener" => refusal::<swell_gateway::GatewayConfig>(toml::Value::Table(file)),
-        "network" => refusal::<swell_model::build::network::NetworkSettings>(value),
+        "network" => refusal::<NetworkSettings>(value),
         "policy" => refusal::<swell_agent::Policy>(value),
         "registry" => refusal::<Vec<swell_artifacts::image::RegistrySettings>>(value),
         "vault" => refusal::<swell_integrations::vault::VaultSettings>(value),

@@ -2,7 +2,7 @@
 //! config/swell.schema.json.
 
 use serde_json::Value;
-use swell_model::pipeline_file::json_schema;
+use swell_pipeline_file::json_schema;
 
 use super::text::{capitalized, code, link, prose, split_default, table};
 

@@ -11,13 +11,12 @@ use crate::{
     },
     supervision::awake_clock,
 };
-use swell_model::{
-    build::{AttemptEnd, Build, decide::lost},
-    command::BuildAction,
-    ids::BuildId,
+use swell_records::{
+    build::{AttemptEnd, Build, BuildAction},
     tables::{ReadTables, key},
-    units::Millis,
 };
+use swell_rules::build::decide::lost;
+use swell_values::{ids::BuildId, units::Millis};
 
 /// Interval at which a running build is reconciled without a change of state, in order to detect a
 /// silent runner. A shorter interval would be useless, because new information only comes with a

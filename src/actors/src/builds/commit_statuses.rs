@@ -7,8 +7,7 @@ use crate::reconcile::{
     leader_context::LeaderContext,
     reconciler::{ReconcileError, Reconciler, Requeue},
 };
-use swell_model::{
-    ids::PipelineName,
+use swell_records::{
     tables::{Key, ReadTables as _, Record as _, Scan, key},
     trigger::{
         Trigger, TriggerAction,
@@ -16,6 +15,7 @@ use swell_model::{
     },
 };
 use swell_system::backoff::Backoff;
+use swell_values::ids::PipelineName;
 
 /// Maximum number of statuses whose age is checked in one step.
 const READ_AT_ONCE: usize = 100;

@@ -7,18 +7,16 @@ use crate::reconcile::{
     leader_context::LeaderContext,
     reconciler::{ReconcileError, Reconciler, Requeue},
 };
-use swell_model::{
-    build::{Cause, queue::expected_resources},
-    command::BuildAction,
-    event::Subject,
-    ids::PipelineName,
-    interfaces::ProposeError,
+use swell_records::{
+    build::{BuildAction, Cause},
     pipeline::Pipeline,
     tables::{ReadTables as _, key},
-    units::Timestamp,
 };
 use swell_repositories::FoundCommit;
+use swell_rules::build::queue::expected_resources;
 use swell_system::cron::next_time;
+use swell_values::{ids::PipelineName, subject::Subject, units::Timestamp};
+use swell_wire::interfaces::ProposeError;
 
 /// Minimum and maximum delay before a failed request for a scheduled build is retried. Within these
 /// bounds, the delay equals the time by which the build is overdue.

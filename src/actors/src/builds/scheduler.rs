@@ -15,13 +15,10 @@ use crate::{
     },
     supervision::awake_clock,
 };
-use swell_model::{
-    build::{pool::POOLED_RUNNER_KEPT, queue::is_queue_held},
-    cluster::Cluster,
-    command::{BuildAction, FleetAction},
-    ids::RunnerName,
-    interfaces::ProposeError,
-};
+use swell_records::{build::BuildAction, cluster::Cluster, fleet::FleetAction};
+use swell_rules::build::{pool::POOLED_RUNNER_KEPT, queue::is_queue_held};
+use swell_values::ids::RunnerName;
+use swell_wire::interfaces::ProposeError;
 
 /// Interval at which the queue is checked without a change of state, because a runner may have
 /// connected.

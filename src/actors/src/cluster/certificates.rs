@@ -8,11 +8,11 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
-use swell_model::{
+use swell_records::{
     certificate::{CERTIFICATES_MAX, CertificateAction, HostCertificate, OrderStep},
-    interfaces::CertificateOrders,
     tables::{ReadTables as _, Scan},
 };
+use swell_wire::interfaces::CertificateOrders;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 

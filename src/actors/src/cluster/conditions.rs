@@ -15,16 +15,13 @@ use crate::{
     },
     supervision::awake_clock,
 };
-use swell_model::{
-    condition::{
-        ConditionTracker, LeaderObservations, RecordedCondition, find_in_state, find_observed,
-    },
-    event::Subject,
-    ids::RepositoryName,
+use swell_records::{
+    condition::RecordedCondition,
     repository::{Bundle, Repository},
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, TablesError, key},
-    units::Millis,
 };
+use swell_rules::condition::{ConditionTracker, LeaderObservations, find_in_state, find_observed};
+use swell_values::{ids::RepositoryName, subject::Subject, units::Millis};
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 

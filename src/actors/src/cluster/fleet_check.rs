@@ -20,10 +20,10 @@ use crate::{
     reconcile::leader_context::LeaderContext,
     supervision::{awake_clock, supervise::blocking},
 };
-use swell_model::{
+use swell_records::{
     cluster::Cluster,
-    command::{ClusterAction, FleetAction},
-    fleet::existing_of,
+    command::ClusterAction,
+    fleet::{FleetAction, existing_of},
     tables::{ReadTables, TablesError},
 };
 
@@ -212,7 +212,8 @@ fn without_removed<T: ReadTables>(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::apply::testing::{CountedReads, FILE, World, name};
+    use swell_rules::testing::{CountedReads, FILE, World};
+    use swell_values::testing::name;
 
     #[test]
     fn removed_target_is_looked_for_once() {

@@ -8,16 +8,16 @@ use crate::reconcile::{
     periodic::PeriodicTask,
     reconciler::{ReconcileError, Reconciler, Requeue},
 };
-use swell_model::{
-    cluster::Cluster,
-    event::EventSeq,
-    server::{
-        ServerAction, Servers,
-        decide::{MembershipStep, RaftMembers, needs_health, next_step},
-        health::diverged,
-    },
-};
 use swell_raft::{Members, MembersChange, MembersError};
+use swell_records::{
+    cluster::Cluster,
+    server::{ServerAction, Servers},
+};
+use swell_rules::server::{
+    decide::{MembershipStep, RaftMembers, needs_health, next_step},
+    health::diverged,
+};
+use swell_values::event_seq::EventSeq;
 
 /// Polling interval. Polling is needed because no change of state signals that a learner has caught
 /// up.

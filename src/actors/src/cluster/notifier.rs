@@ -14,16 +14,16 @@ use crate::{
     },
     supervision::supervise::blocking,
 };
-use swell_model::{
-    command::ClusterAction,
-    event::EventSeq,
-    interfaces::NotificationReceiver,
-    notification::{NotificationBatch, NotificationCursor, Topic, coalesce},
-    tables::{ReadTables as _, key},
-    units::Timestamp,
-};
 use swell_raft::{EventStore, EventsError};
+use swell_records::{
+    command::ClusterAction,
+    notification::{NotificationCursor, Topic},
+    tables::{ReadTables as _, key},
+};
+use swell_rules::notification::{NotificationBatch, coalesce};
 use swell_system::{backoff::Backoff, clock::unix_ms};
+use swell_values::{event_seq::EventSeq, units::Timestamp};
+use swell_wire::interfaces::NotificationReceiver;
 
 /// Delay before the log is read again when it had nothing to send.
 const READ_EVERY: Duration = Duration::from_secs(1);

@@ -10,7 +10,8 @@ use std::{
 use roaring::RoaringBitmap;
 
 use crate::supervision::awake_clock;
-use swell_model::{fleet::TARGET_GRACE, units::Millis};
+use swell_records::fleet::TARGET_GRACE;
+use swell_values::units::Millis;
 
 /// Measures how long the agents of targets have been away.
 #[derive(Debug)]

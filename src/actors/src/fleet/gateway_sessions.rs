@@ -17,23 +17,27 @@ use tokio::{
     time::{Instant, interval, sleep_until, timeout, timeout_at},
 };
 
-use swell_model::{
-    change::Change,
-    command::FleetAction,
-    ids::PipelineName,
-    interfaces::Link,
-    rollout::assignment::StateVersion,
-    routing::{
-        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
-        traffic::{RecentTotals, TrialKey, TrialTraffic},
-    },
-    tables::{KeyPart, Table, TablesError},
-    units::Millis,
-    wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX, awaits_upgrade},
-};
 use swell_peers::Peers;
 use swell_projections::routes::{GatewayRoutes, Routes, Step};
 use swell_raft::{FeedItem, Node, View};
+use swell_records::{
+    change::Change,
+    fleet::FleetAction,
+    tables::{KeyPart, Table, TablesError},
+};
+use swell_values::{
+    ids::{GatewayId, PipelineName},
+    units::Millis,
+};
+use swell_wire::{
+    desired::StateVersion,
+    interfaces::Link,
+    protocol::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX, awaits_upgrade},
+    routing::{
+        messages::{GatewayHello, GatewayToServer, ServerToGateway},
+        traffic::{RecentTotals, TrialKey, TrialTraffic},
+    },
+};
 
 use crate::{
     fleet::{

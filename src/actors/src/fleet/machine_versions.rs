@@ -1,14 +1,16 @@
 //! Keeps the record of outdated machines in line with their sessions. The sessions themselves
 //! decide what such a machine is sent.
 
-use swell_model::{
-    command::FleetAction,
-    fleet::outdated::{Machine, OutdatedMachines},
-    interfaces::{Proposal, ProposeError, Proposer as _},
-    principal::Principal,
-    wire::awaits_upgrade,
-};
 use swell_raft::Node;
+use swell_records::fleet::{
+    FleetAction,
+    outdated::{Machine, OutdatedMachines},
+};
+use swell_values::principal::Principal;
+use swell_wire::{
+    interfaces::{Proposal, ProposeError, Proposer as _},
+    protocol::awaits_upgrade,
+};
 
 /// Records that `machine` speaks the protocol `version`, unless state already agrees.
 pub(crate) async fn record(

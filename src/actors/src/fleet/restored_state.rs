@@ -2,8 +2,9 @@
 //! restoring a disk snapshot. Agents and gateways would then follow a newer state version, which
 //! the cluster could never replace.
 
-use swell_model::{cluster::Cluster, rollout::assignment::StateVersion, wire::Refusal};
 use swell_raft::Node;
+use swell_records::cluster::Cluster;
+use swell_wire::{desired::StateVersion, protocol::Refusal};
 
 /// What to do about [`Refusal::AheadOfCluster`], for the server's log.
 pub(crate) const WAY_OUT: &str = "if this data directory is an older copy, stop the servers and run `swell cluster recover` on one";

@@ -11,11 +11,13 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::supervision::awake_clock;
-use swell_model::{
-    build::{RUNNER_GRACE, decide::LastHeartbeat, messages::RUNNER_HEARTBEAT_EVERY},
+use swell_records::build::RUNNER_GRACE;
+use swell_rules::build::decide::LastHeartbeat;
+use swell_values::{
     ids::{BuildId, RunnerName},
     units::Millis,
 };
+use swell_wire::build::messages::RUNNER_HEARTBEAT_EVERY;
 
 /// Interval between a runner's heartbeats. Each heartbeat lists the runner's attempts.
 pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_millis(RUNNER_HEARTBEAT_EVERY.0);

@@ -34,22 +34,26 @@ use crate::{
 use logs::LogRelay;
 use pools::Pools;
 use remote_logs::RemoteLogs;
-use swell_model::{
-    build::{
-        Build,
-        assignment::{Assignment, AttemptKey, affected_runners, assignments},
-        messages::{RunnerRefusal, RunnerToServer, ServerToRunner},
-    },
-    change::Change,
-    command::FleetAction,
-    fleet::outdated::Machine,
-    ids::{BuildId, RunnerName},
-    interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer as _},
-    principal::{Principal, Role},
-    tables::{ReadTables as _, TablesError, key},
-    wire::awaits_upgrade,
-};
 use swell_raft::{FeedItem, Node};
+use swell_records::{
+    build::Build,
+    change::Change,
+    fleet::{FleetAction, outdated::Machine},
+    tables::{ReadTables as _, TablesError, key},
+};
+use swell_rules::build::assignment::{affected_runners, assignments};
+use swell_values::{
+    ids::{BuildId, RunnerName},
+    principal::{Principal, Role},
+};
+use swell_wire::{
+    build::{
+        assignment::{Assignment, AttemptKey},
+        messages::{LogChunk, RunnerRefusal, RunnerToServer, ServerToRunner},
+    },
+    interfaces::{Link, LogSource, Proposal, ProposeError, Proposer as _},
+    protocol::awaits_upgrade,
+};
 
 /// Time without a frame after which a session ends. It is half the grace period, so that a runner
 /// whose connection broke unnoticed can reconnect under its name in time.

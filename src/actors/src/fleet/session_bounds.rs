@@ -3,13 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use swell_model::{
-    fleet::observation::Report,
-    ids::DeploymentId,
-    wire::{self, PROTOCOL_VERSION, Refusal},
-};
 use swell_projections::observations::Observations;
+use swell_records::fleet::observation::Report;
 use swell_system::crash;
+use swell_values::ids::DeploymentId;
+use swell_wire::protocol::{self, PROTOCOL_VERSION, Refusal};
 
 /// Maximum length in bytes of a string in a hello that the token does not determine. An agent's id
 /// is copied into each of its reports.
@@ -30,7 +28,7 @@ pub(crate) fn check_version(machine: u16) -> Result<(), u16> {
     // This setting lets a test make the program act as a later version.
     let server = PROTOCOL_VERSION
         + u16::try_from(crash::setting("session::further_versions")).unwrap_or_default();
-    if wire::is_accepted(machine, server) { Ok(()) } else { Err(server) }
+    if protocol::is_accepted(machine, server) { Ok(()) } else { Err(server) }
 }
 
 /// Refuses a string in a hello that is too long to store.

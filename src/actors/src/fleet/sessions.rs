@@ -59,21 +59,20 @@ use reports::{Reports, ReportsInbox};
 use routed::AwaitedRoutes;
 use shared::Shared;
 use swell_artifacts::store::ContentStore;
-use swell_model::{
+use swell_raft::Node;
+use swell_records::{fleet::FleetAction, tables::TablesError};
+use swell_values::ids::{GatewayId, PipelineName, RolloutId, RunnerName};
+use swell_wire::{
     build::messages::{RunnerToServer, ServerToRunner},
-    command::FleetAction,
     distribution::{FetchTotals, Spread},
-    ids::{PipelineName, RolloutId, RunnerName},
     interfaces::{Link, LogSource, Proposer, SessionSink},
+    protocol::{AgentToServer, ServerToAgent},
     routing::{
-        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+        messages::{GatewayHello, GatewayToServer, ServerToGateway},
         traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
     },
     service_logs::LogRequest,
-    tables::TablesError,
-    wire::{AgentToServer, ServerToAgent},
 };
-use swell_raft::Node;
 use table::SessionTable;
 use view::FleetView;
 

@@ -7,19 +7,23 @@ use futures::{SinkExt as _, StreamExt as _};
 use tokio::time::timeout;
 
 use crate::supervision::supervise::blocking;
-use swell_model::{
-    cluster::Cluster,
-    ids::{DeploymentId, TargetName},
-    interfaces::{Link, Proposal, ProposeError, Proposer as _},
-    principal::{Principal, Role},
-    restore::{Restore, RestoreAction, Sighting},
-    rollout::Deployment,
-    routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
-    tables::{ReadTables as _, Scan, TablesError},
-    wire::{AgentToServer, SILENCE_MAX, ServerToAgent, awaits_upgrade},
-};
 use swell_projections::routes::HeldRoutes;
 use swell_raft::Node;
+use swell_records::{
+    cluster::Cluster,
+    restore::{Restore, RestoreAction, Sighting},
+    rollout::Deployment,
+    tables::{ReadTables as _, Scan, TablesError},
+};
+use swell_values::{
+    ids::{DeploymentId, TargetName},
+    principal::{Principal, Role},
+};
+use swell_wire::{
+    interfaces::{Link, Proposal, ProposeError, Proposer as _},
+    protocol::{AgentToServer, SILENCE_MAX, ServerToAgent, awaits_upgrade},
+    routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
+};
 
 /// The most services, releases and instances, taken together, that one gateway may show.
 const HELD_ENTRIES_MAX: usize = 250_000;

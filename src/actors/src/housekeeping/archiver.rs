@@ -27,24 +27,22 @@ use swell_artifacts::{
     },
     store::{ContentStore, stream_of},
 };
-use swell_model::{
-    archive::{
-        Archivable, SealedEntry, SegmentSummary,
-        decide::{
-            ArchiveSettings, EntryDecision, Merge, RecordStep, decide_entry, events_to_seal,
-            next_merge, next_record_step,
-        },
-    },
+use swell_raft::{EventStore, EventsError, Node, View};
+use swell_records::{
+    archive::{ArchiveAction, SealedEntry, SegmentSummary},
     build::Build,
     cluster::Cluster,
-    command::{Action, ArchiveAction, ClusterAction, Outcome},
-    event::{EventSeq, Subject},
-    interfaces::ProposeError,
+    command::{Action, ClusterAction, Outcome},
     release::{Release, release_key},
     rollout::Rollout,
-    tables::{ReadTables, TablesError, key},
+    tables::{Archivable, ReadTables, TablesError, key},
 };
-use swell_raft::{EventStore, EventsError, Node, View};
+use swell_rules::archive::decide::{
+    ArchiveSettings, EntryDecision, Merge, RecordStep, decide_entry, events_to_seal, next_merge,
+    next_record_step,
+};
+use swell_values::{event_seq::EventSeq, subject::Subject};
+use swell_wire::interfaces::ProposeError;
 
 /// Interval at which the archiver checks whether anything is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);

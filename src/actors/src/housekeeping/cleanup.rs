@@ -12,13 +12,12 @@ use crate::{
     },
 };
 use swell_git::GitError;
-use swell_model::{
+use swell_records::{
     command::ClusterAction,
-    event::Subject,
-    ids::RepositoryName,
     lifecycle::Cleanup,
     tables::{ReadTables, Scan},
 };
+use swell_values::{ids::RepositoryName, subject::Subject};
 
 /// Number of cleanups that each take a step in one pass, so that a long history does not block a
 /// short one.

@@ -12,13 +12,10 @@ use crate::{
     },
 };
 use swell_artifacts::store::{ContentStore, StoreError};
-use swell_model::{
-    cluster::Cluster,
-    command::{Action, ArtifactAction},
-    digest::Digest,
-    release::retention::{deleted_among, expired_artifacts, without_layers},
-};
 use swell_raft::Node;
+use swell_records::{cluster::Cluster, command::Action, release::ArtifactAction};
+use swell_rules::release::retention::{deleted_among, expired_artifacts, without_layers};
+use swell_values::digest::Digest;
 
 /// How often the leader looks for artifacts that have expired.
 const POLL_INTERVAL: Duration = Duration::from_secs(600);
@@ -100,16 +97,20 @@ pub(crate) async fn delete_artifacts(
 mod tests {
     use super::*;
     use swell_artifacts::store::{Embedded, EmbeddedOptions, stream_of};
-    use swell_model::{
-        apply::testing::{FILE, commit, name},
-        command::{BuildAction, PipelineAction, StoredArtifact},
-        interfaces::{Proposal, Proposer as _},
-        pipeline::{PipelineEdit, Retention, Source},
-        pipeline_file::PipelineFile,
+    use swell_pipeline_file::PipelineFile;
+    use swell_raft::Options;
+    use swell_records::{
+        build::BuildAction,
+        pipeline::{PipelineAction, PipelineEdit, Retention, Source},
+        release::StoredArtifact,
+    };
+    use swell_rules::testing::{FILE, commit};
+    use swell_values::{
         principal::Principal,
+        testing::name,
         units::{ByteSize, Millis},
     };
-    use swell_raft::Options;
+    use swell_wire::interfaces::{Proposal, Proposer as _};
 
     async fn apply(node: &Node, action: Action) {
         node.propose(Proposal::new(action, Principal::system("test"))).await.unwrap();

@@ -16,19 +16,16 @@ use swell_artifacts::{
     segments::{Limits, SegmentError, SegmentReader, list},
     store::{ContentStore, StoreError},
 };
-use swell_model::{
+use swell_raft::{Node, View};
+use swell_records::{
     archive::{ArchiveKind, SegmentSummary, segments_of},
     build::cache::{CacheTotals, SavedCache},
     cluster::Cluster,
-    content::sweep_interval,
-    digest::Digest,
-    event::Subject,
-    interfaces::ProposeError,
-    release::retention::unnamed_content,
     tables::{ReadTables as _, Scan, TablesError},
-    units::Millis,
 };
-use swell_raft::{Node, View};
+use swell_rules::release::retention::unnamed_content;
+use swell_values::{digest::Digest, subject::Subject, units::Millis};
+use swell_wire::{content::sweep_interval, interfaces::ProposeError};
 
 /// Interval at which the task checks whether a sweep is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -215,22 +212,27 @@ mod tests {
     use super::*;
     use swell_artifacts::cache::objects::{CacheIndex, header};
     use swell_artifacts::store::{Embedded, EmbeddedOptions, stream_of};
-    use swell_model::{
-        apply::testing::{FILE, name, request},
-        build::cache::{CacheAction, Lookup, NewCache},
-        command::{
-            Action, ArtifactAction, BuildAction, FleetAction, PipelineAction, RepositoryAction,
-            StoredArtifact,
+    use swell_pipeline_file::PipelineFile;
+    use swell_raft::Options;
+    use swell_records::{
+        build::{
+            BuildAction, Resources,
+            cache::{CacheAction, Lookup, NewCache},
         },
+        command::Action,
+        fleet::FleetAction,
+        pipeline::{PipelineAction, Retention, Source},
+        release::{ArtifactAction, StoredArtifact},
+        repository::{RefUpdate, RepositoryAction},
+    };
+    use swell_rules::testing::{FILE, request};
+    use swell_values::{
         ids::BuildId,
-        interfaces::{Proposal, Proposer},
-        pipeline::{Retention, Source},
-        pipeline_file::PipelineFile,
         principal::{Principal, Role},
-        repository::RefUpdate,
+        testing::name,
         units::ByteSize,
     };
-    use swell_raft::Options;
+    use swell_wire::interfaces::{Proposal, Proposer};
 
     const SOON: Duration = Duration::from_secs(20);
 
@@ -277,10 +279,7 @@ mod tests {
         apply(&node, create_shop()).await;
         apply(
             &node,
-            FleetAction::RegisterRunner {
-                name: name("r1"),
-                info: swell_model::build::Resources::default().into(),
-            },
+            FleetAction::RegisterRunner { name: name("r1"), info: Resources::default().into() },
         )
         .await;
 

@@ -15,13 +15,13 @@ use crate::{
     },
     supervision::supervise::blocking,
 };
-use swell_model::{
+use swell_records::{
     build::cache::{CacheAction, CacheTotals},
-    cluster::Cluster,
-    command::{Action, ArtifactAction},
-    content::Level,
-    release::retention::evictable_artifacts,
+    cluster::{Cluster, Level},
+    command::Action,
+    release::ArtifactAction,
 };
+use swell_rules::release::retention::evictable_artifacts;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 

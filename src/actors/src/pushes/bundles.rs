@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
-use swell_model::{
-    ids::RepositoryName,
+use swell_records::{
     repository::Repository,
     tables::{ReadTables as _, Scan},
 };
+use swell_values::ids::RepositoryName;
 
 /// How often the leader looks for repositories with many bundles.
 const POLL_INTERVAL: Duration = Duration::from_secs(3600);

@@ -12,20 +12,23 @@ use crate::{
     },
     rollouts::stragglers::{NextSteps, Stragglers},
 };
-use swell_model::{
-    ids::{PipelineName, RepositoryName},
-    interfaces::ProposeError,
-    pipeline::{
-        ConsideredRef, Pipeline, Source, considered_key,
-        push::{MovedRef, default_ref, moved_refs},
-    },
+use swell_projections::moved_refs::MovedSince;
+use swell_records::{
+    pipeline::{ConsideredRef, Pipeline, Source, considered_key},
     rejection::Rejection,
     repository::{Ref, Repository},
-    rollout::next_warm_stop,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    trigger::default_ref,
+};
+use swell_rules::{
+    push::{MovedRef, moved_refs},
+    rollout::next_warm_stop,
+};
+use swell_values::{
+    ids::{PipelineName, RepositoryName},
     units::Timestamp,
 };
-use swell_projections::moved_refs::MovedSince;
+use swell_wire::interfaces::ProposeError;
 
 /// Delay before a push that could not be read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -218,14 +221,13 @@ impl Reconciler for PipelineReconciler {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{
-        apply::testing::{World, commit, name},
-        command::{PipelineAction, RepositoryAction},
-        event::Subject,
-        pipeline::Retention,
-        repository::RefUpdate,
+    use swell_records::{
+        pipeline::{PipelineAction, Retention},
+        repository::{RefUpdate, RepositoryAction},
         tables::Tables,
     };
+    use swell_rules::testing::{World, commit};
+    use swell_values::{subject::Subject, testing::name};
 
     fn create_pipeline() -> PipelineAction {
         PipelineAction::Create {

@@ -7,14 +7,11 @@ use crate::{
     reconcile::{leader_context::LeaderContext, reconciler::ReconcileError},
     sources::push_reads::PushedRange,
 };
-use swell_model::{
-    build::Cause,
-    command::{BuildAction, PipelineAction},
-    pipeline::{
-        Pipeline, SkipReason,
-        push::{MovedRef, PushDecision, decide_unread_push, decide_unreadable_push},
-    },
+use swell_records::{
+    build::{BuildAction, Cause},
+    pipeline::{Pipeline, PipelineAction, SkipReason},
 };
+use swell_rules::push::{MovedRef, PushDecision, decide_unread_push, decide_unreadable_push};
 
 /// The actor in whose name pushes are considered.
 pub(crate) const ACTOR: &str = "pipeline";
@@ -98,16 +95,16 @@ async fn consider_once(
 mod tests {
     use super::*;
     use crate::reconcile::leader_context::tests::arguments;
-    use swell_model::{
-        apply::testing::{commit, name},
+    use swell_records::{
         build::Build,
-        command::{ClusterAction, RepositoryAction},
-        interfaces::{Proposal, Proposer as _},
+        command::ClusterAction,
         pipeline::{Retention, Source},
-        principal::Principal,
-        repository::RefUpdate,
+        repository::{RefUpdate, RepositoryAction},
         tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
     };
+    use swell_rules::testing::commit;
+    use swell_values::{principal::Principal, testing::name};
+    use swell_wire::interfaces::{Proposal, Proposer as _};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn each_push_gets_its_build_when_git_cannot_be_read() {

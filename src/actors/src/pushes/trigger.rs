@@ -14,19 +14,20 @@ use crate::{
         reconciler::{ReconcileError, Reconciler, Requeue},
     },
 };
-use swell_model::{
+use swell_records::{
     build::PipelineLoad,
-    ids::PipelineName,
-    interfaces::ProposeError,
-    pipeline::{ConsideredRef, Pipeline, Source, push::MovedRef},
+    pipeline::{ConsideredRef, Pipeline, Source},
     rejection::Rejection,
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
-    trigger::{
-        Trigger, TriggerAction,
-        refs::{Comparison, compare, waits},
-    },
+    trigger::{Trigger, TriggerAction},
+};
+use swell_rules::{
+    push::MovedRef,
+    trigger::refs::{Comparison, compare, waits},
 };
 use swell_system::error_chain;
+use swell_values::ids::PipelineName;
+use swell_wire::interfaces::ProposeError;
 
 /// Minimum interval between two listings, however many deliveries arrive.
 const LISTINGS_APART: Duration = Duration::from_secs(1);

@@ -16,18 +16,14 @@ use crate::{
     supervision::{task_failures::TaskFailures, threads::Threads},
 };
 use swell_artifacts::store::ContentStore;
-use swell_model::{
-    archive::decide::ArchiveSettings,
-    cluster::Epoch,
-    command::{Action, Outcome},
-    condition::Describe,
-    interfaces::{
-        CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer,
-    },
-    principal::Principal,
-};
 use swell_raft::{Node, View};
+use swell_records::command::{Action, Outcome};
 use swell_repositories::{Commits, HostedRepositories};
+use swell_rules::{archive::decide::ArchiveSettings, condition::Describe};
+use swell_values::{ids::Epoch, principal::Principal};
+use swell_wire::interfaces::{
+    CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer,
+};
 
 /// Maximum time that an actor waits for the projections to include its proposal.
 const SHOWN_WITHIN: Duration = Duration::from_secs(5);
@@ -212,11 +208,14 @@ pub(crate) mod tests {
     use super::*;
     use crate::leader::Leader;
     use swell_artifacts::store::{Embedded, EmbeddedOptions};
-    use swell_model::{
-        apply::testing::info, command::FleetAction, fleet::connected, interfaces::QueryError,
-        trigger::testing::AnyStatus, units::Millis,
+    use swell_records::{
+        condition::Condition,
+        fleet::{FleetAction, connected},
+        rollout::QueryError,
     };
     use swell_repositories::RaftPushSink;
+    use swell_rules::{testing::info, trigger::testing::AnyStatus};
+    use swell_values::units::Millis;
 
     const WAIT_MAX: Duration = Duration::from_secs(20);
 
@@ -279,7 +278,7 @@ pub(crate) mod tests {
             receivers: Vec::new(),
             gates: Arc::new(NoGates),
             certificates: None,
-            describe: |finding, _| swell_model::condition::Condition {
+            describe: |finding, _| Condition {
                 summary: finding.id.clone(),
                 id: finding.id,
                 kind: finding.kind,

@@ -5,19 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
-    change::{AppliedBatch, Change},
-    event::{DataKey, Subject},
-    ids::{BuildId, PipelineName, RolloutId},
-    pipeline::{Pipeline, Source},
-    rollout::decide::ChangedInputs,
-    tables::{KeyPart, ReadTables, Scan, Table, TablesError},
-};
 use swell_projections::{
     build_queue::BuildQueue,
     moved_refs::{MovedRefs, moved_by},
     open_rollouts::OpenRollouts,
     presence::Presence,
+};
+use swell_records::{
+    change::{AppliedBatch, Change},
+    event::DataKey,
+    pipeline::{Pipeline, Source},
+    tables::{KeyPart, ReadTables, Scan, Table, TablesError},
+};
+use swell_rules::rollout::decide::ChangedInputs;
+use swell_values::{
+    ids::{BuildId, PipelineName, RolloutId},
+    subject::Subject,
 };
 
 /// The subjects that a batch affects. If a subject has not ended and has no actor, one is spawned.
@@ -163,11 +166,12 @@ impl LeaderProjections {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{
-        apply::testing::{FILE, World, name},
-        command::{EnvironmentAction, RolloutAction},
-        rollout::Purpose,
+    use swell_records::{
+        fleet::EnvironmentAction,
+        rollout::{Purpose, RolloutAction},
     };
+    use swell_rules::testing::{FILE, World};
+    use swell_values::testing::name;
 
     /// Returns the subjects that the last command affects.
     fn last(projections: &mut LeaderProjections, world: &World) -> Affected {

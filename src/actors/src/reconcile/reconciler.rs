@@ -19,8 +19,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument as _, Span};
 
 use crate::reconcile::leader_context::LeaderContext;
-use swell_model::{interfaces::ProposeError, tables::TablesError};
+use swell_records::tables::TablesError;
 use swell_system::backoff::Backoff;
+use swell_wire::interfaces::ProposeError;
 
 /// A reconciliation's request for when to run the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -218,7 +219,7 @@ fn requeue(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::rejection::Rejection;
+    use swell_records::rejection::Rejection;
 
     #[test]
     fn step_that_is_always_rejected_backs_off_and_then_fails_with_the_rejection() {

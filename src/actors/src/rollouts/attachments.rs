@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
-use swell_model::restore::{RestoreAction, attachable};
+use swell_records::restore::RestoreAction;
+use swell_rules::detachment::attachable;
 
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 

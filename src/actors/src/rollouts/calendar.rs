@@ -7,16 +7,17 @@ use std::time::{Duration, Instant};
 use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
-use swell_model::{
+use swell_records::{
     command::Action,
     fleet::Environment,
-    interfaces::ProposeError,
     protection::{Period, ProtectionAction},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
-    task::{OpenTask, TaskAction, TaskHistory, TaskRun, decide::due_step},
-    units::Timestamp,
+    task::{OpenTask, TaskAction, TaskHistory, TaskRun},
 };
+use swell_rules::task::decide::due_step;
 use swell_system::cron::{CronError, next_time, window_at};
+use swell_values::units::Timestamp;
+use swell_wire::interfaces::ProposeError;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Maximum interval at which all schedules are read. This is how new schedules are found.

@@ -6,13 +6,13 @@ use std::{collections::BTreeSet, time::Duration};
 use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
-use swell_model::{
-    failing_requests::failing_change,
-    ids::{EnvironmentName, PipelineName},
-    interfaces::SessionSink as _,
+use swell_records::{
     rollout::{Deployment, deployment_key},
     tables::{ReadTables as _, Scan},
 };
+use swell_rules::failing_requests::failing_change;
+use swell_values::ids::{EnvironmentName, PipelineName};
+use swell_wire::interfaces::SessionSink as _;
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 

@@ -10,16 +10,17 @@ use std::{
 use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
-use swell_model::{
-    command::EnvironmentAction,
-    fleet::members,
-    ids::{EnvironmentName, PipelineName},
-    placement,
-    rollout::{
-        Deployment,
-        healing::{self, UnhealthySince},
-    },
+use swell_records::{
+    fleet::{EnvironmentAction, members},
+    rollout::Deployment,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError},
+};
+use swell_rules::{
+    placement,
+    rollout::healing::{self, UnhealthySince},
+};
+use swell_values::{
+    ids::{EnvironmentName, PipelineName},
     units::Timestamp,
 };
 

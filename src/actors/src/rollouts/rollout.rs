@@ -17,23 +17,21 @@ use crate::{
     },
     supervision::{awake_clock, supervise::blocking},
 };
-use swell_model::{
-    command::RolloutAction,
-    digest::Digest,
-    ids::RolloutId,
-    interfaces::ProposeError,
+use swell_records::{
     rejection::Rejection,
-    rollout::{
-        BlockReason, Rollout, RolloutHead, Stage, StageClock, WaitReason,
-        checks::is_checked,
-        decide::{
-            Conditions, Cooldown, awaits_members, awaits_upgrade, next, next_due, promotion_step,
-            start_or_reject,
-        },
-    },
+    rollout::{BlockReason, Rollout, RolloutAction, RolloutHead, WaitReason},
     tables::{ReadTables, TablesError, key},
-    units::Millis,
 };
+use swell_rules::rollout::{
+    Stage, StageClock,
+    checks::is_checked,
+    decide::{
+        Conditions, Cooldown, awaits_members, awaits_upgrade, next, next_due, promotion_step,
+        start_or_reject,
+    },
+};
+use swell_values::{digest::Digest, ids::RolloutId, units::Millis};
+use swell_wire::interfaces::ProposeError;
 
 /// Delay before planning is tried again, while the environment's targets are reconnecting or fleet
 /// changes keep invalidating the plan.
@@ -234,12 +232,11 @@ impl Reconciler for RolloutReconciler {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{
-        apply::testing::{CountedReads, FILE, World},
-        command::FleetAction,
-        fleet::{connected, lost, observation::Progress},
+    use swell_records::{
+        fleet::{FleetAction, connected, lost, observation::Progress},
         rollout::{Purpose, Verdict},
     };
+    use swell_rules::testing::{CountedReads, FILE, World};
 
     /// Time that the tests let pass.
     const HOUR: Millis = Millis::from_secs(3600);

@@ -6,15 +6,17 @@
 use std::collections::BTreeMap;
 
 use crate::supervision::awake_clock;
-use swell_model::{
-    command::EnvironmentAction,
-    fleet::{connected_of, outdated},
-    ids::{EnvironmentName, PipelineName},
-    rollout::{
-        Deployment, DeploymentByPipeline, deployment_key, restart_steps,
-        stragglers::{self, StepClock},
-    },
+use swell_records::{
+    fleet::{EnvironmentAction, connected_of, outdated},
+    rollout::{Deployment, DeploymentByPipeline, deployment_key},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+};
+use swell_rules::rollout::{
+    restart_steps,
+    stragglers::{self, StepClock},
+};
+use swell_values::{
+    ids::{EnvironmentName, PipelineName},
     units::Millis,
 };
 
@@ -103,11 +105,9 @@ impl Stragglers {
 mod tests {
     use super::*;
     use roaring::RoaringBitmap;
-    use swell_model::{
-        apply::testing::{FILE, World, name},
-        command::RolloutAction,
-        rollout::Purpose,
-    };
+    use swell_records::rollout::{Purpose, RolloutAction};
+    use swell_rules::testing::{FILE, World};
+    use swell_values::testing::name;
 
     #[test]
     fn stragglers_are_not_looked_at_while_a_rollout_is_running() {

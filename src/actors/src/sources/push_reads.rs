@@ -15,16 +15,16 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::sources::remotes::Remotes;
 use swell_git::{CommitFiles, GitError};
-use swell_model::{
-    pipeline::{
-        Pipeline, SkipReason, Source,
-        affected::AffectedFiles,
-        push::{PushDecision, PushedFile},
-    },
-    pipeline_file::FILE_BYTES_MAX,
+use swell_pipeline_file::FILE_BYTES_MAX;
+use swell_records::{
+    pipeline::{Pipeline, SkipReason, Source},
     repository::CommitId,
 };
 use swell_repositories::HostedRepositories;
+use swell_rules::{
+    pipeline::affected::AffectedFiles,
+    push::{PushDecision, PushedFile},
+};
 
 /// Number of reads that are cached, so that a pipeline that reaches a push late can reuse the
 /// result. With 2,000 pipelines in a repository, one read takes 300 kB.

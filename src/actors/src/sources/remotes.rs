@@ -12,16 +12,16 @@ use std::{
 use tokio::sync::{Notify, OnceCell, Semaphore, SemaphorePermit};
 
 use swell_git::{CommitFiles, GitError, Mirrors, RemoteRefs};
-use swell_model::{
-    ids::SecretName,
+use swell_records::{
     pipeline::{Address, Pipeline},
     repository::CommitId,
     trigger::{
         Forge, Trigger,
-        refs::PULL_REQUEST_REFS,
         status::{PendingStatus, StatusFailure, StatusSender},
     },
 };
+use swell_rules::trigger::refs::PULL_REQUEST_REFS;
+use swell_values::ids::SecretName;
 
 /// Number of groups into which hosts are hashed. Each group has its own request slots, so an
 /// unresponsive host blocks only a few other hosts.
@@ -209,9 +209,9 @@ mod tests {
 
     use super::*;
     use swell_git::GitSettings;
-    use swell_model::{
-        apply::testing::{FILE, World},
-        tables::key,
+    use swell_records::tables::key;
+    use swell_rules::{
+        testing::{FILE, World},
         trigger::testing::AnyStatus,
     };
 

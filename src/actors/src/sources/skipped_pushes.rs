@@ -8,13 +8,12 @@ use std::{
 
 use tokio::sync::{Semaphore, oneshot};
 
-use swell_model::{
-    command::PipelineAction,
-    ids::PipelineName,
-    interfaces::ProposeError,
-    pipeline::{SKIPPED_AT_ONCE_MAX, SkipReason},
+use swell_records::{
+    pipeline::{PipelineAction, SKIPPED_AT_ONCE_MAX, SkipReason},
     repository::CommitId,
 };
+use swell_values::ids::PipelineName;
+use swell_wire::interfaces::ProposeError;
 
 /// A moved ref and its commit. The commit is `None` if the ref was deleted.
 pub(crate) type MovedTo = (String, Option<CommitId>);
@@ -111,7 +110,8 @@ impl SkippedPushes {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use swell_model::apply::testing::{commit, name};
+    use swell_rules::testing::commit;
+    use swell_values::testing::name;
 
     use super::*;
 

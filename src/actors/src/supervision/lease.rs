@@ -9,8 +9,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use swell_model::{cluster::Cluster, tables::TablesError};
 use swell_raft::{Node, View};
+use swell_records::{cluster::Cluster, tables::TablesError};
 
 /// Duration of the lease. It spans several elections, but is short enough for a runner to find
 /// another server within its grace period.

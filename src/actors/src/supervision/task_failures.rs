@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use swell_model::event::Subject;
+use swell_values::subject::Subject;
 
 /// Consecutive failed runs after which a task is reported as failing.
 const FAILING_FROM: u32 = 3;

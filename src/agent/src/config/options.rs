@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use serde::Deserialize;
 
 use super::policy::{Policy, PolicyError};
-use swell_model::{
-    fleet::TargetInfo,
-    units::{ByteSize, Millis},
-};
+use swell_records::fleet::TargetInfo;
 use swell_system::{backoff::Backoff, checksummed_file, files::FileError};
+use swell_values::units::{ByteSize, Millis};
 
 /// Options of an agent.
 #[derive(Clone, Deserialize)]

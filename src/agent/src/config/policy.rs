@@ -9,12 +9,12 @@ use std::{
 use serde::Deserialize;
 
 use super::refusal::Refusal;
-use swell_model::{
+use swell_pipeline_file::{Port, Service};
+use swell_sandbox::shim::{is_capability, is_system_call};
+use swell_values::{
     ids::{PipelineName, ServiceName},
-    pipeline_file::{Port, Service},
     units::ByteSize,
 };
-use swell_sandbox::shim::{is_capability, is_system_call};
 
 /// Root executes or trusts the files in these directories, so service data must not overlap them.
 const SYSTEM_FOLDERS: [&str; 11] = [

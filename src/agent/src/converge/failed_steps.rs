@@ -7,7 +7,7 @@ use crate::{
     processes::failure_details::failure_without_instance,
     state::journal::Role,
 };
-use swell_model::fleet::observation::TargetFailure;
+use swell_records::fleet::observation::TargetFailure;
 use swell_system::error_chain::chain;
 
 impl Pipeline {

@@ -3,10 +3,9 @@
 
 use super::pipeline::Pipeline;
 use crate::{decide, processes::failure_details};
-use swell_model::{
-    fleet::observation::TargetFailure, ids::DeploymentId, rollout::assignment::DesiredTarget,
-    units::Timestamp,
-};
+use swell_records::fleet::observation::TargetFailure;
+use swell_values::{ids::DeploymentId, units::Timestamp};
+use swell_wire::desired::DesiredTarget;
 
 /// The time of the last round of healing of `deployment`, if that round includes this target.
 pub(crate) fn healing_of(desired: &DesiredTarget, deployment: &DeploymentId) -> Option<Timestamp> {

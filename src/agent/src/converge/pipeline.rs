@@ -33,18 +33,18 @@ use crate::{
         reports::Confirmed,
     },
 };
-use swell_model::{
-    digest::Digest,
-    fleet::observation::{AssignedBy, InstanceObserved, Report, TargetFailure},
-    ids::{DeploymentId, ReleaseId, ServiceName},
-    rollout::assignment::DesiredRelease,
-    units::Timestamp,
-};
+use swell_records::fleet::observation::{AssignedBy, InstanceObserved, Report, TargetFailure};
 use swell_sandbox::{
     runtime::{self, RuntimeError},
     shim::ExitRecord,
 };
 use swell_system::{checksummed_file, error_chain::chain, files::FileError};
+use swell_values::{
+    digest::Digest,
+    ids::{DeploymentId, ReleaseId, ServiceName},
+    units::Timestamp,
+};
+use swell_wire::desired::DesiredRelease;
 
 /// Capacity of each of the task's event queues.
 const EVENTS_MAX: usize = 64;

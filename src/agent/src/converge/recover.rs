@@ -20,7 +20,6 @@ use crate::{
         journal::{Instance, Journal, Role},
     },
 };
-use swell_model::digest::Digest;
 use swell_sandbox::{
     runtime::{self, RuntimeError, ShimHandle, ShimStatus},
     shim::{ExitRecord, RecordError},
@@ -30,6 +29,7 @@ use swell_system::{
     files::failed,
     removal::remove_tree,
 };
+use swell_values::digest::Digest;
 
 impl Pipeline {
     /// Loads the journal, adopts the processes that it records, and kills all others.

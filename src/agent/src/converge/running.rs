@@ -8,7 +8,7 @@ use crate::{
     context::Context,
     state::journal::{Journal, Role},
 };
-use swell_model::rollout::assignment::{DesiredRelease, DesiredTarget};
+use swell_wire::desired::{DesiredRelease, DesiredTarget};
 
 /// The desired state under which the current instances would stay as they are. Reads one small file
 /// for each deployment.

@@ -20,12 +20,12 @@ use crate::{
     },
     state::journal::{Instance, Journal, Role},
 };
-use swell_model::ids::{PortName, ServiceName};
 use swell_sandbox::{
     runtime::{RuntimeError, ShimHandle},
     shim::Isolation,
 };
 use swell_system::error_chain::chain;
+use swell_values::ids::{PortName, ServiceName};
 
 impl Pipeline {
     pub(super) async fn start(

@@ -28,11 +28,11 @@ use crate::{
         journal::{Departure, Instance, Journal, Role},
     },
 };
-use swell_model::{
-    digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, pipeline_file::Start,
-    rollout::assignment::DesiredRelease,
-};
+use swell_pipeline_file::Start;
+use swell_records::fleet::observation::TargetFailure;
 use swell_system::{files::failed, removal::remove_tree};
+use swell_values::{digest::Digest, ids::ReleaseId};
+use swell_wire::desired::DesiredRelease;
 
 impl Pipeline {
     /// Takes one step.

@@ -8,11 +8,9 @@ use super::{
     view::{View, count_of, starts_beside},
 };
 use crate::state::journal::{Instance, Role};
-use swell_model::{
-    fleet::port_leases::free_port,
-    ids::{PortName, ServiceName},
-    rollout::assignment::{DesiredRelease, DesiredService},
-};
+use swell_records::fleet::free_port;
+use swell_values::ids::{PortName, ServiceName};
+use swell_wire::desired::{DesiredRelease, DesiredService};
 
 /// Consecutive failures after which a step is reported as stuck. From then on, other services no
 /// longer expect the step's instance to exit.

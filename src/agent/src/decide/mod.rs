@@ -54,11 +54,8 @@ use crate::{
     config::options::{Timing, backoff_ms},
     state::journal::{Instance, Role},
 };
-use swell_model::{
-    digest::Digest,
-    ids::ServiceName,
-    rollout::assignment::{DesiredRelease, DesiredService},
-};
+use swell_values::{digest::Digest, ids::ServiceName};
+use swell_wire::desired::{DesiredRelease, DesiredService};
 
 /// Decides what to do next.
 pub(crate) fn next(view: &View<'_>) -> Next {

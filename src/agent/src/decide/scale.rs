@@ -8,9 +8,9 @@ use super::{
     view::{Alarm, View, count_of},
 };
 use crate::state::journal::{Instance, Role};
-use swell_model::{
-    fleet::observation::InstanceState, ids::ServiceName, rollout::assignment::DesiredRelease,
-};
+use swell_records::fleet::observation::InstanceState;
+use swell_values::ids::ServiceName;
+use swell_wire::desired::DesiredRelease;
 
 /// Dismisses an instance of a service that has more than `release` asks for. Instances that do not
 /// serve go first, and then the newest.

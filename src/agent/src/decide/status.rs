@@ -7,11 +7,9 @@ use super::{
     view::{Alarm, Desired, Process, UNHEALTHY_AFTER_FAILURES, View, starts_beside},
 };
 use crate::state::journal::{Instance, Role};
-use swell_model::{
-    fleet::observation::{InstanceState, Progress},
-    ids::ServiceName,
-    pipeline_file::Probe,
-};
+use swell_pipeline_file::Probe;
+use swell_records::fleet::observation::{InstanceState, Progress};
+use swell_values::ids::ServiceName;
 
 /// How long an instance may fail its first probes before their error is reported. Most starts are
 /// faster, and so cost no further report.

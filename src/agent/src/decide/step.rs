@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swell_model::{
+use swell_values::{
     digest::Digest,
     ids::{PortName, ServiceName},
 };

@@ -17,16 +17,19 @@ use crate::{
         reports::Confirmed,
     },
 };
-use swell_model::{
+use swell_pipeline_file::{Health, Service, Start, Stop};
+use swell_records::{
     fleet::{
         PortRange,
         observation::{InstanceState, Progress, TargetFailure},
     },
+    rollout::split::Beside,
+};
+use swell_values::{
     ids::EnvironmentName,
-    pipeline_file::{Health, Service, Start, Stop},
-    rollout::assignment::{Beside, DesiredService},
     units::{ByteSize, Millis},
 };
+use swell_wire::desired::DesiredService;
 
 const TIMING: Timing = Timing {
     restart_first: Millis(1_000),

@@ -6,13 +6,10 @@ use crate::{
     config::refusal::Refusal,
     state::journal::{Instance, Journal, Role},
 };
-use swell_model::{
-    digest::Digest,
-    fleet::PortRange,
-    ids::ServiceName,
-    pipeline_file::Start,
-    rollout::assignment::{DesiredRelease, DesiredService, INSTANCES_PER_TARGET_MAX},
-};
+use swell_pipeline_file::Start;
+use swell_records::{fleet::PortRange, placement::INSTANCES_PER_TARGET_MAX};
+use swell_values::{digest::Digest, ids::ServiceName};
+use swell_wire::desired::{DesiredRelease, DesiredService};
 
 /// Consecutive failed probes after which an instance that used to answer counts as unhealthy.
 pub const UNHEALTHY_AFTER_FAILURES: u32 = 3;

@@ -10,7 +10,8 @@ use super::{
     view::{Alarm, Process, View},
 };
 use crate::state::journal::{Instance, Role};
-use swell_model::{fleet::observation::InstanceState, rollout::assignment::DesiredRelease};
+use swell_records::fleet::observation::InstanceState;
+use swell_wire::desired::DesiredRelease;
 
 /// The next step of the instances that are [kept](Instance::is_kept).
 pub(super) fn kept_instances(

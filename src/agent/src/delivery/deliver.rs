@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 use crate::state::layers::{self, Layers};
 use swell_artifacts::unpack::{Limits, UnpackError, unpack};
 use swell_distribution::{Distributor, FetchError, Obtained, SourceError};
-use swell_model::{digest::Digest, distribution::ArtifactRef, rollout::assignment::DesiredRelease};
 use swell_system::error_chain::chain;
+use swell_values::digest::Digest;
+use swell_wire::{desired::DesiredRelease, distribution::ArtifactRef};
 
 /// How long an upload of output may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -13,13 +13,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::{config::options::AgentError, state::data_folder::MAGIC};
-use swell_model::{
-    flag::FlagValues,
-    ids::{EnvironmentName, PipelineName},
-    rollout::assignment::StateVersion,
-};
+use swell_records::flag::FlagValues;
 use swell_security::hook_signatures::hmac_sha256;
 use swell_system::{checksummed_file, files::failed};
+use swell_values::ids::{EnvironmentName, PipelineName};
+use swell_wire::desired::StateVersion;
 
 /// The address at which services read their flags from this agent. Running instances have it in
 /// their environment, so it stays the same across agent restarts.

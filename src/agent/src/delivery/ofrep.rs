@@ -19,11 +19,8 @@ use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::JoinSet, time::timeout};
 
 use super::flags::Flags;
-use swell_model::{
-    digest::Digest,
-    flag::{Flag, ON},
-    ids::FlagName,
-};
+use swell_records::flag::{Flag, ON};
+use swell_values::{digest::Digest, ids::FlagName};
 
 /// Maximum number of connections. Beyond it the oldest is closed, so that no service can lock the
 /// others out.

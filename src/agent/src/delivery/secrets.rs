@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use super::deliver::{DeliverError, Origin, UNREACHABLE};
 use crate::{config::refusal::Refusal, state::journal::Instance};
-use swell_model::{
-    digest::Digest,
-    fleet::observation::AssignedBy,
-    ids::{EnvironmentName, ReleaseId},
-    pipeline_file::SecretUse,
-    rollout::assignment::{DesiredRelease, DesiredService},
-    scrub::Scrubber,
-    secret::{AttemptSecrets, VALUE_BYTES_MAX},
-};
+use swell_pipeline_file::SecretUse;
+use swell_records::fleet::observation::AssignedBy;
+use swell_sandbox::scrub::Scrubber;
 use swell_sandbox::shim::ShimSecrets;
 use swell_security::{IdentityError, SealKey};
 use swell_system::{
     error_chain::chain,
     files::{self, Survives, failed},
 };
+use swell_values::{
+    digest::Digest,
+    ids::{EnvironmentName, ReleaseId},
+    secret::{AttemptSecrets, VALUE_BYTES_MAX},
+};
+use swell_wire::desired::{DesiredRelease, DesiredService};
 
 /// The name of the file in the deployment's directory. It also serves as the seal's purpose label.
 const FILE: &str = "secrets";
@@ -297,13 +297,8 @@ async fn ask(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{
-        apply::testing::name,
-        ids::RolloutId,
-        pipeline_file::{SecretUse, Service},
-        secret::SecretValue,
-        units::ByteSize,
-    };
+    use swell_pipeline_file::{SecretUse, Service};
+    use swell_values::{ids::RolloutId, secret::SecretValue, testing::name, units::ByteSize};
 
     fn secrets() -> Secrets {
         let values = [("db".to_owned(), SecretValue(b"correct-horse-battery".to_vec()))].into();

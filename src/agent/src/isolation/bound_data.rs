@@ -19,8 +19,9 @@ use crate::{
     config::refusal::Refusal,
     state::{data_folder::MAGIC, journal::Instance},
 };
-use swell_model::{ids::DeploymentId, rollout::assignment::DesiredData};
 use swell_system::checksummed_file::{self, Error};
+use swell_values::ids::DeploymentId;
+use swell_wire::desired::DesiredData;
 
 /// Number of bindings that are remembered for a directory. Services that share it have one each.
 const BINDINGS_MAX: usize = 64;

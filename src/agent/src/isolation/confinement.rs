@@ -28,15 +28,15 @@ use crate::{
         layout::Layout,
     },
 };
-use swell_model::{
-    ids::{DeploymentId, ServiceName, TargetName},
-    image::{Image, architecture},
-    pipeline_file::Service,
-    rollout::assignment::{DesiredData, DesiredRelease},
-    units::ByteSize,
-};
+use swell_pipeline_file::Service;
 use swell_sandbox::shim::{Account, Isolation, ProcessSpec, ServiceImage};
 use swell_system::{files::failed, memory::memory_bytes};
+use swell_values::{
+    ids::{DeploymentId, ServiceName, TargetName},
+    image::{Image, architecture},
+    units::ByteSize,
+};
+use swell_wire::desired::{DesiredData, DesiredRelease};
 
 /// The policy of this target, together with the paths that the policy applies to.
 #[derive(Debug, Clone)]

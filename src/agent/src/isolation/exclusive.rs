@@ -13,11 +13,9 @@ use crate::{
     config::refusal::Refusal,
     state::{attempt_key::AttemptKey, journal::Instance},
 };
-use swell_model::{
-    ids::{DeploymentId, ServiceName},
-    pipeline_file::{Port, Service},
-    rollout::assignment::DesiredRelease,
-};
+use swell_pipeline_file::{Port, Service};
+use swell_values::ids::{DeploymentId, ServiceName};
+use swell_wire::desired::DesiredRelease;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Resource {

@@ -15,7 +15,7 @@ use std::{
 use nix::unistd::{Group, User};
 
 use crate::config::policy::IdRange;
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// Number of ids that are tried before the range counts as exhausted.
 const TRIES_MAX: usize = 65_536;

@@ -13,13 +13,13 @@ use crate::{
         layout::Layout,
     },
 };
-use swell_model::ids::{DeploymentId, EnvironmentName, PipelineName};
 use swell_sandbox::shim::reap;
 use swell_system::{
     checksummed_file::{self, Error},
     files::failed,
     removal::remove_tree,
 };
+use swell_values::ids::{DeploymentId, EnvironmentName, PipelineName};
 
 /// The desired state of version 0.1.0. It lists the services of all targets, so it is not followed.
 #[derive(Deserialize)]

@@ -14,7 +14,7 @@ use nix::fcntl::OFlag;
 use tokio::{sync::watch, time::timeout};
 
 use crate::state::attempt_key::AttemptKey;
-use swell_model::task::messages::{OutputPart, TaskExchange};
+use swell_wire::task::messages::{OutputPart, TaskExchange};
 
 /// How long a reader that has seen all output waits for more.
 const READ_WITHIN: Duration = Duration::from_secs(2);

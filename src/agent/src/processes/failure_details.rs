@@ -6,13 +6,12 @@ use std::path::Path;
 use nix::sys::signal::Signal;
 
 use crate::{config::refusal::Refusal, decide::Fault, state::journal::Instance};
-use swell_model::{
-    digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, units::Millis,
-};
+use swell_records::fleet::observation::TargetFailure;
 use swell_sandbox::{
     shim::{ExitRecord, Outcome},
     spool::SpoolReader,
 };
+use swell_values::{digest::Digest, ids::ReleaseId, units::Millis};
 
 /// Maximum bytes of output in a report.
 pub(crate) const OUTPUT_SHORT_BYTES: usize = 4 << 10;

@@ -9,17 +9,14 @@ use crate::{
     config::refusal::Refusal, delivery::flags::FlagAddress, isolation::confinement::Confinement,
     state::journal::Instance,
 };
-use swell_model::{
-    fleet::TargetInfo,
-    ids::{DeploymentId, PipelineName},
-    image::IMAGES_ONLY_FILE,
-    pipeline_file::{InterpolationError, SecretUse, Variable, expand},
-};
+use swell_pipeline_file::{InterpolationError, SecretUse, Variable, expand};
+use swell_records::{fleet::TargetInfo, image::IMAGES_ONLY_FILE};
 use swell_sandbox::{
     cgroup::Limits,
     shim::{Isolation, SECRETS_FOLDER, ShimSpec, StopPolicy},
     spool::OutputPolicy,
 };
+use swell_values::ids::{DeploymentId, PipelineName};
 
 /// Size of each of the two files that hold an instance's output, in bytes.
 const OUTPUT_FILE_BYTES: u64 = 4 << 20;

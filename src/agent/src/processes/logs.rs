@@ -9,15 +9,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use swell_model::{
+use swell_sandbox::spool::{Frame, ROTATED_FILE, SPOOL_FILE, SpoolReader, Stream};
+use swell_values::{
     ids::ServiceName,
-    service_logs::{
-        LOG_LINE_BYTES_MAX, LOG_PAGE_BYTES, LOG_RUNS_MAX, LOG_TAIL_MAX, LogCursor, LogPage,
-        LogPosition, LogStart, ServiceLine,
-    },
     units::{Millis, Timestamp},
 };
-use swell_sandbox::spool::{Frame, ROTATED_FILE, SPOOL_FILE, SpoolReader, Stream};
+use swell_wire::service_logs::{
+    LOG_LINE_BYTES_MAX, LOG_PAGE_BYTES, LOG_RUNS_MAX, LOG_TAIL_MAX, LogCursor, LogPage,
+    LogPosition, LogStart, ServiceLine,
+};
 
 /// The subdirectory of a deployment's directory that holds the output of exited processes.
 const ENDED_FOLDER: &str = "logs";

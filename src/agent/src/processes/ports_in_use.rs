@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::state::journal::Journal;
-use swell_model::ids::DeploymentId;
+use swell_values::ids::DeploymentId;
 
 #[derive(Debug, Default)]
 pub(crate) struct PortsInUse(Mutex<BTreeMap<DeploymentId, BTreeSet<u16>>>);

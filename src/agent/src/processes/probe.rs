@@ -24,8 +24,9 @@ use tokio::{
 
 use super::launch::Launch;
 use crate::state::journal::Instance;
-use swell_model::{pipeline_file::Probe, routing::table::ServiceKey};
+use swell_pipeline_file::Probe;
 use swell_sandbox::runtime::ShimRuntime;
+use swell_values::service::ServiceKey;
 
 /// Maximum bytes that are kept of a response body or of a command's output.
 const ANSWER_BYTES_MAX: usize = 200;

@@ -14,11 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::probe::Question;
 use crate::decide::UNHEALTHY_AFTER_FAILURES;
-use swell_model::{pipeline_file::Health, units::Millis};
+use swell_pipeline_file::Health;
 use swell_sandbox::{
     runtime::{self, ShimHandle},
     shim::ExitRecord,
 };
+use swell_values::units::Millis;
 
 /// Maximum interval between TCP or HTTP probes until the first one passes, so that probing does not
 /// slow down a fast start.

@@ -11,13 +11,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{disk_watch, error::SessionEnd, log_answers::LogAnswers};
 use crate::{config::options::Timing, context::Context, converge::running};
-use swell_model::{
-    digest::Digest,
-    restore::{Inventory, flags_digest},
-    rollout::assignment::DesiredTarget,
-    wire::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
-};
+use swell_records::restore::{Inventory, flags_digest};
 use swell_session::{Backoff, Client, SessionError};
+use swell_values::digest::Digest;
+use swell_wire::{
+    desired::DesiredTarget,
+    protocol::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
+};
 
 /// Minimum interval between report messages. Changes within it are sent together.
 const REPORT_PAUSE: Duration = Duration::from_millis(20);
@@ -230,7 +230,7 @@ async fn offer(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swell_model::units::Millis;
+    use swell_values::units::Millis;
 
     #[test]
     fn wait_depends_on_how_the_session_ended() {

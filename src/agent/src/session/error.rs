@@ -1,7 +1,8 @@
 //! The reasons why an agent's session ends, with hints on how to fix them.
 
-use swell_model::{fleet::TargetInfo, wire::Refusal};
+use swell_records::fleet::TargetInfo;
 use swell_session::{SessionError, refusal_text};
+use swell_wire::protocol::Refusal;
 
 /// The reason why a session ended.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +49,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use swell_model::{fleet::PortRange, rollout::assignment::StateVersion};
+    use swell_records::fleet::PortRange;
+    use swell_wire::desired::StateVersion;
 
     fn text(refusal: Refusal) -> String {
         let info = Box::new(TargetInfo {

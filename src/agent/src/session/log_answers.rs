@@ -7,11 +7,9 @@ use tokio::{sync::mpsc, task::JoinSet};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{context::Context, processes::logs};
-use swell_model::{
-    service_logs::{LogPage, LogRequest, LogStart},
-    units::Timestamp,
-};
 use swell_system::clock::unix_ms;
+use swell_values::units::Timestamp;
+use swell_wire::service_logs::{LogPage, LogRequest, LogStart};
 
 /// Maximum number of queued requests. Further requests are dropped, and their readers see that the
 /// target did not answer.

@@ -1,6 +1,7 @@
 //! Identifies the attempts of tasks on this target.
 
-use swell_model::{ids::TaskId, task::messages::AssignedTask};
+use swell_values::ids::TaskId;
+use swell_wire::task::messages::AssignedTask;
 
 /// One attempt of one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

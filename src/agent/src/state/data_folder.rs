@@ -18,12 +18,13 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use crate::config::options::AgentError;
-use swell_model::{digest::Digest, ids::AgentId, rollout::assignment::DesiredTarget};
 use swell_system::{
     checksummed_file::{self, Error, Magic},
     clock::unix_ms,
     files::{FileError, failed},
 };
+use swell_values::{digest::Digest, ids::AgentId};
+use swell_wire::desired::DesiredTarget;
 
 /// The magic bytes at the start of the agent's own files.
 pub(crate) const MAGIC: &Magic = b"SWELLAG1";

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::layers;
-use swell_model::{
+use swell_pipeline_file::Start;
+use swell_records::fleet::observation::{AssignedBy, TargetFailure};
+use swell_values::{
     digest::Digest,
-    fleet::observation::{AssignedBy, TargetFailure},
     ids::{EnvironmentName, PortName, ReleaseId, ServiceName},
-    pipeline_file::Start,
-    rollout::assignment::{DesiredRelease, DesiredService},
 };
+use swell_wire::desired::{DesiredRelease, DesiredService};
 
 /// Number of activated releases that stay on disk. A rollback to one of them needs no download.
 pub(crate) const RELEASES_KEPT: usize = 3;

@@ -10,9 +10,9 @@ use std::{
 };
 
 use swell_artifacts::image::LayerPlan;
-use swell_model::{digest::Digest, image::Image};
 use swell_sandbox::layer_root::write_layer;
 use swell_system::removal::remove_tree;
+use swell_values::{digest::Digest, image::Image};
 
 const SCRATCH: &str = "scratch";
 

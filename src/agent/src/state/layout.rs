@@ -11,11 +11,11 @@ use std::{
 };
 
 use super::data_folder::{STOPPED, names_in};
-use swell_model::{
+use swell_system::files::FileError;
+use swell_values::{
     digest::Digest,
     ids::{DeploymentId, EnvironmentName, PipelineName},
 };
-use swell_system::files::FileError;
 
 /// For each pipeline that ran here when the agent was upgraded, the environment that it ran for.
 pub(crate) type Heirs = BTreeMap<PipelineName, EnvironmentName>;

@@ -13,10 +13,8 @@ use std::{
 
 use tokio::sync::{Notify, watch};
 
-use swell_model::{
-    fleet::observation::{Progress, Report, ReportsHash},
-    ids::DeploymentId,
-};
+use swell_records::fleet::observation::{Progress, Report, ReportsHash};
+use swell_values::ids::DeploymentId;
 
 /// Maximum reports in one message. With their texts, they stay well below the frame size limit.
 const REPORTS_MAX: usize = 200;
@@ -285,7 +283,7 @@ impl Entry {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::fleet::observation::Progress::{self, *};
+    use swell_records::fleet::observation::Progress::{self, *};
 
     fn report(pipeline: &str, progress: Progress) -> Report {
         let pipeline = pipeline.parse().unwrap();

@@ -30,20 +30,18 @@ use crate::{
         layers,
     },
 };
-use swell_model::{
-    rollout::assignment::DesiredRelease,
-    secret::AttemptSecrets,
-    task::{
-        Input, TaskExit,
-        messages::{TaskReport, TaskSpec},
-    },
-};
+use swell_records::task::{Input, TaskExit};
 use swell_sandbox::{
     runtime::{self, ShimHandle, ShimStatus},
     shim::{ExitRecord, INPUT_FILE, Outcome, ShimSecrets, ShimSpec},
     spool::SpoolReader,
 };
 use swell_system::{crash, error_chain::chain, removal::remove_tree};
+use swell_values::secret::AttemptSecrets;
+use swell_wire::{
+    desired::DesiredRelease,
+    task::messages::{TaskReport, TaskSpec},
+};
 
 /// Time between two reads of a command's output.
 const READ_EVERY: Duration = Duration::from_millis(25);

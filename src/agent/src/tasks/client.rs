@@ -7,7 +7,7 @@ use reqwest::StatusCode;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{context::Context, state::attempt_key::AttemptKey};
-use swell_model::restore::RestoreRejection;
+use swell_records::restore::RestoreRejection;
 use swell_system::{backoff::Backoff, error_chain::chain};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);

@@ -15,7 +15,7 @@ use futures::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 
 use crate::store::{ContentStore, StoreError, read_small};
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// The first bytes of every object.
 pub const MAGIC: &[u8] = b"swellca1";

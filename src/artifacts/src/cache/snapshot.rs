@@ -28,7 +28,7 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use crate::tree::{ENTRIES_MAX, NAMES_BYTES_MAX, Root, check_path};
-use swell_model::units::ByteSize;
+use swell_values::units::ByteSize;
 
 /// Minimum disk space that an entry takes, in bytes.
 const BLOCK_BYTES: u64 = 4096;
@@ -265,7 +265,7 @@ mod tests {
 
     use super::*;
     use crate::cache::objects::{chunks, joined};
-    use swell_model::digest::Digest;
+    use swell_values::digest::Digest;
 
     #[test]
     fn snapshot_keeps_times_and_links_follows_none_and_replaces_nothing() {

@@ -21,7 +21,7 @@ use crate::{
     pieces::{Content, ContentHasher},
     store::{ContentStore, Stored, read_small, stream_of},
 };
-use swell_model::{
+use swell_values::{
     digest::Digest,
     image::{ENV_BYTES_MAX, Image, LAYERS_MAX, Layer},
     units::Timestamp,

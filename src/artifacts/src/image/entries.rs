@@ -11,7 +11,7 @@ use std::{
 use sha2::{Digest as _, Sha256};
 
 use crate::pieces::CONTENT_BYTES_MAX;
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// Maximum bytes of headers before an entry, which the tar library holds in memory. The same limit
 /// applies to the bytes after the last entry.

@@ -24,7 +24,7 @@ use crate::{
     blocking_read::read_blocking,
     store::{ByteStream, ContentStore, Stored},
 };
-use swell_model::{
+use swell_values::{
     digest::Digest,
     image::{Image, ImageName},
 };

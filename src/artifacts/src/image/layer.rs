@@ -28,7 +28,7 @@ use tar::EntryType;
 
 use super::entries::{self, Entry, rooted};
 use crate::pieces::CONTENT_BYTES_MAX;
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 const WHITEOUT: &[u8] = b".wh.";
 /// The name of the opaque whiteout, without the whiteout prefix. An opaque whiteout hides

@@ -21,13 +21,13 @@ use super::{
     error::{ImageError, invalid, printable},
 };
 use crate::store::{ContentStore, StoreError, Stored};
-use swell_model::{
+use swell_system::{error_chain::chain, files::failed};
+use swell_values::{
     digest::Digest,
     ids::SecretName,
     image::{Image, ImageName},
     secret::SecretValue,
 };
-use swell_system::{error_chain::chain, files::failed};
 
 const ACCEPTED: &[&str] = &[
     OCI_IMAGE_MEDIA_TYPE,

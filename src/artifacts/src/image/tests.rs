@@ -8,7 +8,7 @@ use tar::{EntryType, Header};
 
 use super::*;
 use crate::store::{ContentStore, Embedded, EmbeddedOptions, stream_of};
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// An entry that claims to have `size` bytes, without the library's checks.
 fn entry(kind: EntryType, path: &str, size: u64, content: &[u8]) -> Vec<u8> {

@@ -18,7 +18,7 @@
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{Result, SegmentError};
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// The version of the format that is written and read.
 pub const FORMAT: u8 = 1;

@@ -13,12 +13,11 @@ use super::{
     container::{BlockPlace, Writer},
     list,
 };
-use swell_model::{
+use swell_records::{
     archive::{ArchiveKind, NumberRanges, SegmentSummary, SubjectRanges},
-    digest::Digest,
-    event::{Event, EventSeq, Subject},
-    units::Timestamp,
+    event::Event,
 };
+use swell_values::{digest::Digest, event_seq::EventSeq, subject::Subject, units::Timestamp};
 
 /// A block is complete when it has this many events, or reaches its size limit.
 const BLOCK_EVENTS: u32 = 1024;

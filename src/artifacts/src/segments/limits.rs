@@ -15,7 +15,8 @@ use super::{
     container::{self, BlockPlace, END_BYTES},
 };
 use crate::store::{ContentStore, StoreError};
-use swell_model::{archive::SegmentSummary, digest::Digest, units::Millis};
+use swell_records::archive::SegmentSummary;
+use swell_values::{digest::Digest, units::Millis};
 
 /// Limits on how much of the archive one request may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,10 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Result, Sealed, SegmentError, SegmentReader, container::Writer};
-use swell_model::{
-    archive::{ArchiveKind, NumberRanges, SegmentSummary, SubjectRanges},
-    digest::Digest,
-};
+use swell_records::archive::{ArchiveKind, NumberRanges, SegmentSummary, SubjectRanges};
+use swell_values::digest::Digest;
 
 /// Maximum nesting depth of lists. It suffices for more than a million years of segments.
 const DEPTH_MAX: usize = 12;

@@ -20,7 +20,8 @@ pub mod records;
 mod tests;
 
 use super::store::StoreError;
-use swell_model::{archive::SegmentSummary, digest::Digest, units::Millis};
+use swell_records::archive::SegmentSummary;
+use swell_values::{digest::Digest, units::Millis};
 
 pub use container::FORMAT;
 pub use limits::{Limits, SegmentReader};

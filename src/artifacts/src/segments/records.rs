@@ -13,12 +13,8 @@ use super::{
     container::{BlockPlace, Writer},
     list,
 };
-use swell_model::{
-    archive::{ArchiveKind, NumberRanges, SegmentSummary},
-    digest::Digest,
-    ids::PipelineName,
-    units::Timestamp,
-};
+use swell_records::archive::{ArchiveKind, NumberRanges, SegmentSummary};
+use swell_values::{digest::Digest, ids::PipelineName, units::Timestamp};
 
 /// A block is complete when it has this many bytes.
 const BLOCK_BYTES: usize = 128 << 10;

@@ -8,11 +8,15 @@ use super::{
     *,
 };
 use crate::store::{ContentStore, Embedded, EmbeddedOptions, stream_of};
-use swell_model::{
+use swell_records::{
     archive::ArchiveKind,
-    event::{Event, EventKind, EventSeq, Subject},
+    event::{Event, EventKind},
+};
+use swell_values::{
+    event_seq::EventSeq,
     ids::{BuildId, PipelineName, RolloutId},
     principal::{Principal, Role},
+    subject::Subject,
     units::Timestamp,
 };
 

@@ -22,8 +22,8 @@ use super::{
     ByteStream, ContentStore as _, Embedded, Result, StoreError, Stored,
     s3_settings::{S3Settings, S3SettingsError},
 };
-use swell_model::digest::Digest;
 use swell_system::error_chain::chain;
+use swell_values::digest::Digest;
 
 /// Size of a part, in bytes. The largest object has 8,192 parts, and S3 allows 10,000.
 const PART_BYTES: u64 = 8 << 20;

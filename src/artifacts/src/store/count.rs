@@ -2,7 +2,7 @@
 //! while objects are already being added and removed.
 
 use super::{Stored, Totals};
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// Number of shards. The first byte of a digest selects its shard.
 const SHARDS: u16 = 256;

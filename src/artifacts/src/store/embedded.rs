@@ -23,7 +23,7 @@ use super::{
     read_threads::ReadThreads,
     uploads::{Sending, Sink, drain, run_blocking},
 };
-use swell_model::{digest::Digest, units::Millis};
+use swell_values::{digest::Digest, units::Millis};
 
 /// Bytes read from an object at a time. Each reader holds one buffer of this size.
 const READ_BYTES: usize = 256 << 10;

@@ -6,8 +6,9 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryFutureExt as _, future::BoxFuture, stream::BoxStream};
 use serde::{Deserialize, Serialize};
 
-use swell_model::{content::Level, digest::Digest, units::Millis};
+use swell_records::cluster::Level;
 use swell_system::disk_space::{NoSpace, SpaceError};
+use swell_values::{digest::Digest, units::Millis};
 
 /// Maximum number of objects in one listing.
 pub(super) const LISTED_MAX: usize = 10_000;

@@ -23,7 +23,7 @@ use swell_system::disk_space;
 
 use super::{EmbeddedOptions, Level, Result, Scrubbed, StoreError, Stored, Usage, count::Count};
 use crate::hash;
-use swell_model::{
+use swell_values::{
     digest::Digest,
     units::{ByteSize, Millis},
 };

@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::{Result, S3Settings, StoreError};
-use swell_model::{
-    content::LEASE,
+use swell_values::{
     digest::Digest,
     units::{ByteSize, Millis},
 };
+use swell_wire::content::LEASE;
 
 /// The `[content]` table in a server's configuration file. See [`EmbeddedOptions`] for the water
 /// marks.

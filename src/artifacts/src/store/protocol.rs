@@ -9,9 +9,9 @@ use super::{
     ByteStream, ContentStore as _, Embedded, Result, Scrubbed, StoreError, Stored, UploadId,
     turns::Turns,
 };
-use swell_model::{digest::Digest, units::Millis};
 use swell_peers::{Channel, Method, Peers, no_bytes};
 use swell_system::error_chain::chain;
+use swell_values::{digest::Digest, units::Millis};
 
 /// A request whose answer is `A`, or the text of the other server's error.
 pub(super) type Request<Q, A> = Method<Q, Result<A, String>>;

@@ -22,7 +22,8 @@ use super::{
     protocol::{HAS_EACH, copy_to},
     servers::{Servers, TICK},
 };
-use swell_model::{content::Placement, digest::Digest};
+use swell_values::digest::Digest;
+use swell_wire::content::Placement;
 
 /// Number of objects compared in one batch. It also limits the new objects that wait to be
 /// compared.

@@ -21,8 +21,9 @@ use super::{
     scrubbing,
     servers::{Answers, Servers, Voters},
 };
-use swell_model::{content::COPIES, digest::Digest, units::Millis};
 use swell_peers::Peers;
+use swell_values::{digest::Digest, units::Millis};
+use swell_wire::content::COPIES;
 
 /// Maximum number of uploads and leases whose remaining requests continue in the background after
 /// the call returns. Beyond this limit the requests are dropped, and repair creates the replicas.

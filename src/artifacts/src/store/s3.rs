@@ -26,8 +26,8 @@ use super::{
     servers::{Servers, TICK, Voters},
     turns::Turns,
 };
-use swell_model::{digest::Digest, units::Millis};
 use swell_peers::Peers;
+use swell_values::{digest::Digest, units::Millis};
 
 const OBJECTS: &str = "objects";
 /// Empty keys, written when their object is put or leased.

@@ -4,7 +4,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use super::{ContentStore, Embedded, Level, Result, Totals};
-use swell_model::{digest::Digest, units::Millis};
+use swell_values::{digest::Digest, units::Millis};
 
 /// Interval between purges of deleted objects. Each purge is followed by a scrubbing step.
 pub(super) const PURGE_EVERY: Duration = Duration::from_secs(600);

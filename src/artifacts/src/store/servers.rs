@@ -17,11 +17,9 @@ use super::{
     UploadId, Usage,
     protocol::{self, Part, Request, UPLOAD_OFFSET, ask},
 };
-use swell_model::{
-    content::{Candidate, Placement, Reach},
-    digest::Digest,
-};
 use swell_peers::{Channel, Method, Peers};
+use swell_values::digest::Digest;
+use swell_wire::content::{Candidate, Placement, Reach};
 
 /// Interval at which the servers are polled for reports and pending work is checked.
 pub(super) const TICK: Duration = Duration::from_millis(500);

@@ -20,7 +20,7 @@ use proptest::prelude::*;
 
 use super::{scrubbing::scrub_next, *};
 use crate::testing;
-use swell_model::{
+use swell_values::{
     digest::Digest,
     units::{ByteSize, Millis},
 };

@@ -8,7 +8,7 @@ use std::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// The objects that are being transferred.
 #[derive(Default)]

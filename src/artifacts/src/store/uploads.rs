@@ -20,7 +20,7 @@ use super::{
     layout::{io_error, remove_if_there},
 };
 use crate::pieces::CONTENT_BYTES_MAX;
-use swell_model::{digest::Digest, units::Millis};
+use swell_values::{digest::Digest, units::Millis};
 
 /// Bytes gathered before they are written.
 const BATCH_BYTES: usize = 1 << 20;

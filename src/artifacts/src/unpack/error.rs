@@ -3,8 +3,8 @@
 use std::{io, path::PathBuf};
 
 use crate::tree::as_path;
-use swell_model::digest::Digest;
 use swell_system::disk_space::NoSpace;
+use swell_values::digest::Digest;
 
 /// Why an archive could not be unpacked. No partial result is left on disk.
 #[derive(Debug, thiserror::Error)]

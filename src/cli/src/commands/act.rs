@@ -7,9 +7,12 @@ use crate::{
     failure::{Exit, Failure, Result},
     follow::{FollowArgs, FollowedResource, ResourceKind},
 };
-use swell_api::{request::Why, rollout::RolloutView, rollout_requests::Promote};
+use swell_api::{
+    request::Why,
+    rollout::{RolloutView, requests::Promote},
+};
 use swell_client::{Answer, Request, api};
-use swell_model::rollout::RolloutState;
+use swell_records::rollout::RolloutState;
 
 /// `swell promote ID`
 #[derive(Debug, clap::Args)]

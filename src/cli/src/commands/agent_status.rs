@@ -18,11 +18,9 @@ use crate::{
     roles::{AgentArgs, default_data_dir},
 };
 use swell_client::Answer;
-use swell_model::fleet::{
-    local_status::{LocalStatus, SOCKET},
-    observation::InstanceObserved,
-};
+use swell_records::fleet::observation::InstanceObserved;
 use swell_system::files::short_path;
+use swell_wire::fleet::local_status::{LocalStatus, SOCKET};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 

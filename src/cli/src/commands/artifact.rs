@@ -18,13 +18,11 @@ use crate::{
     input::parse,
     output::{info, table},
 };
-use swell_api::release::{ArtifactFilter, ArtifactView, ImportQuery};
+use swell_api::build::release::{ArtifactFilter, ArtifactView, ImportQuery};
 use swell_client::{Answer, Client, api};
-use swell_model::{
-    digest::Digest,
-    pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
-};
+use swell_pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all};
 use swell_system::cron::schedule_mistake;
+use swell_values::digest::Digest;
 
 /// The shortest accepted prefix of a digest, in digits.
 const PREFIX_MIN: usize = 4;

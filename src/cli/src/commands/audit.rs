@@ -15,7 +15,7 @@ use swell_api::{
     event::{EventQuery, EventView, Only},
 };
 use swell_client::{Answer, Client, PAGE_ITEMS, api};
-use swell_model::{digest::Digest, event::EventSeq};
+use swell_values::{digest::Digest, event_seq::EventSeq};
 
 /// Selection of entries to list.
 #[derive(Debug, clap::Args)]

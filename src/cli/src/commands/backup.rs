@@ -22,7 +22,7 @@ use swell_api::{
     event::{EventQuery, EventView},
 };
 use swell_client::{Answer, Client, api};
-use swell_model::{
+use swell_records::{
     backup::{BackupManifest, recipients_in},
     event::EventKind,
 };

@@ -9,6 +9,7 @@ use crate::{
 };
 use swell_api::build::CreateBuild;
 use swell_client::api;
+use swell_values::ids::BuildId;
 
 /// `swell build NAME`
 #[derive(Debug, clap::Args)]
@@ -17,7 +18,7 @@ pub struct BuildArgs {
     pub pipeline: String,
     /// Build to show with its phases, caches and network traffic, such as b42
     #[arg(conflicts_with_all = ["git_ref", "commit", "again"])]
-    pub id: Option<swell_model::ids::BuildId>,
+    pub id: Option<BuildId>,
     /// Branch or tag to build [default: the default branch]
     #[arg(long = "ref", value_name = "REF")]
     pub git_ref: Option<String>,

@@ -12,11 +12,11 @@ use crate::{
     output::table,
 };
 use swell_api::{
-    certificate::{CertificateRequest, CertificateState, CertificateView, order_hint},
+    access::certificate::{CertificateRequest, CertificateState, CertificateView, order_hint},
     open::Open,
 };
 use swell_client::{Answer, Client, api};
-use swell_model::certificate::HostName;
+use swell_records::certificate::HostName;
 
 /// The longest wait for an order, in seconds.
 const WAIT_MAX_S: u32 = 600;

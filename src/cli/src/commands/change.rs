@@ -12,9 +12,9 @@ use crate::{
     failure::{Exit, Failure, Result},
     human,
 };
-use swell_api::lifecycle::{ImpactView, LeftoverKind, LeftoversView, Rename};
+use swell_api::fleet::lifecycle::{ImpactView, LeftoverKind, LeftoversView, Rename};
 use swell_client::{Answer, Client, Request, api};
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// The flags of commands that change a resource on which others may depend.
 #[derive(Debug, Clone, Copy, clap::Args)]

@@ -9,11 +9,11 @@ use crate::{
     input::{parse, parse_optional},
 };
 use swell_api::{
-    fleet::DeploymentView, fleet_requests::DeploymentFilter, plan::PlanView,
-    rollout_requests::CreatePlan,
+    fleet::{DeploymentView, requests::DeploymentFilter},
+    rollout::{plan::PlanView, requests::CreatePlan},
 };
 use swell_client::{Answer, Client, api};
-use swell_model::ids::ReleaseId;
+use swell_values::ids::ReleaseId;
 
 /// The environment that the user specified: with `--env`, or otherwise in the client's settings.
 pub fn named_environment(context: &Context, given: Option<String>) -> Option<String> {

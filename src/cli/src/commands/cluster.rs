@@ -17,7 +17,7 @@ use crate::{
 };
 use swell_api::cluster::ReadyQuery;
 use swell_client::{Answer, api};
-use swell_model::ids::ServerName;
+use swell_values::ids::ServerName;
 
 /// Subcommands of `swell cluster`
 #[derive(Debug, clap::Subcommand)]

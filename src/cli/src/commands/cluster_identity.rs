@@ -12,12 +12,13 @@ use crate::{
     output::info,
 };
 use swell_api::{
+    access::token::{NewJoinToken, TokenView},
     cluster::AuthorityView,
     request::Why,
-    token::{NewJoinToken, TokenView},
 };
 use swell_client::{Answer, api};
-use swell_model::{fleet::CACHE_LABEL, principal::Role, units::Millis};
+use swell_records::fleet::CACHE_LABEL;
+use swell_values::{principal::Role, units::Millis};
 
 /// Options of `swell cluster token`
 #[derive(Debug, clap::Args)]

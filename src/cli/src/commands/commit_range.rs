@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use crate::{failure::Result, human, input::parse, output::table};
-use swell_api::release::{CommitQuery, CommitView, CommitsView, ReleaseView};
+use swell_api::build::release::{CommitQuery, CommitView, CommitsView, ReleaseView};
 use swell_client::{Client, api};
 
 /// The commits that are added and dropped by going from one release to another.

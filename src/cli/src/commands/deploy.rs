@@ -9,7 +9,7 @@ use crate::{
     follow::FollowArgs,
     input::{parse, parse_optional},
 };
-use swell_api::rollout_requests::CreateRollout;
+use swell_api::rollout::requests::CreateRollout;
 use swell_client::api;
 
 /// `swell deploy PIPELINE`

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::{check::Check, human};
-use swell_api::distribution::{PeerPortsView, SpreadView};
+use swell_api::fleet::distribution::{PeerPortsView, SpreadView};
 use swell_client::{Answer, Client, api};
 
 /// How far a rollout's artifact has been distributed, as JSON and as text. Returns `None` if the

@@ -10,10 +10,7 @@ use crate::{
     human,
     output::Tone,
 };
-use swell_api::{
-    cluster::{CheckView, ReadyQuery, ReadyView},
-    condition::ConditionView,
-};
+use swell_api::cluster::{CheckView, ConditionView, ReadyQuery, ReadyView};
 use swell_client::{Answer, Client, api};
 
 /// Runs `swell doctor`, which exits with code 1 if a check failed. The machine's requirements for

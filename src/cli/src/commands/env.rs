@@ -17,12 +17,14 @@ use crate::{
     output::{info, table},
 };
 use swell_api::{
-    fleet::{DeploymentView, EnvironmentView},
-    fleet_requests::{CreateEnvironment, EditEnvironment, FreezeEnvironment},
-    protection::ProtectionView,
+    access::protection::ProtectionView,
+    fleet::{
+        DeploymentView, EnvironmentView,
+        requests::{CreateEnvironment, EditEnvironment, FreezeEnvironment},
+    },
 };
 use swell_client::{Answer, Client, api};
-use swell_model::units::{Amount, Millis};
+use swell_values::units::{Amount, Millis};
 
 /// How many targets are listed by name.
 const NAMED_MAX: usize = 20;

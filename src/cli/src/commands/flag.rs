@@ -11,12 +11,10 @@ use crate::{
     input::{parse, parse_optional},
     output::table,
 };
-use swell_api::protection::{ChangeFlag, FlagFilter, FlagOperation, FlagView, FlagsView};
+use swell_api::access::protection::{ChangeFlag, FlagFilter, FlagOperation, FlagView, FlagsView};
 use swell_client::{Answer, api};
-use swell_model::{
-    flag::{OFF, ON},
-    units::BasisPoints,
-};
+use swell_records::flag::{OFF, ON};
+use swell_values::units::BasisPoints;
 
 /// Subcommands of `swell flag`.
 #[derive(Debug, clap::Subcommand)]

@@ -18,14 +18,14 @@ use crate::{
     input::parse_optional,
     output::{info, table},
 };
-use swell_api::{
+use swell_api::fleet::{
+    TargetView,
     failure::FailedTargetView,
-    fleet::TargetView,
-    fleet_requests::{CordonTarget, DrainTarget, RelabelTarget, TargetFilter},
     health::RunningView,
+    requests::{CordonTarget, DrainTarget, RelabelTarget, TargetFilter},
 };
 use swell_client::{Answer, Client, api};
-use swell_model::health::TargetHealth;
+use swell_records::health::TargetHealth;
 
 /// Subcommands of `swell fleet`
 #[derive(Debug, clap::Subcommand)]

@@ -10,9 +10,9 @@ use crate::{
     input::{parse, parse_optional},
     output::table,
 };
-use swell_api::forge::{ForgeSummary, ForgeView};
+use swell_api::pipeline::forge::{ForgeSummary, ForgeView};
 use swell_client::{Answer, api};
-use swell_model::trigger::Provider;
+use swell_records::trigger::Provider;
 
 /// Subcommands of `swell forge`
 #[derive(Debug, clap::Subcommand)]

@@ -12,7 +12,7 @@ use crate::{
     trust,
 };
 use swell_client::api;
-use swell_model::ids::RepositoryName;
+use swell_values::ids::RepositoryName;
 
 /// The variable that carries the token to git. Other users could read it in an argument.
 const HEADER_VARIABLE: &str = "SWELL_GIT_HEADER";

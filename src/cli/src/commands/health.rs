@@ -3,8 +3,8 @@
 
 use super::or_dash;
 use crate::{context::Context, follow::failed_targets, human, output::table, traffic};
-use swell_api::{fleet::DeploymentView, targets::TargetSet};
-use swell_model::rollout::RolloutState;
+use swell_api::fleet::{DeploymentView, targets::TargetSet};
+use swell_records::rollout::RolloutState;
 
 /// The columns RELEASE, HEALTH and RESTARTS. Unless all targets run the stable release, each
 /// release is shown with its number of targets.

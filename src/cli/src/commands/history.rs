@@ -11,7 +11,7 @@ use crate::{
     input::parse_optional,
     output::table,
 };
-use swell_api::{build::BuildFilter, rollout_requests::RolloutFilter};
+use swell_api::{build::BuildFilter, rollout::requests::RolloutFilter};
 use swell_client::{Answer, PAGE_ITEMS, api};
 
 /// Base number of pages to search. Four more are added for each full page that `--limit` asks for.

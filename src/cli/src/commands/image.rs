@@ -11,9 +11,9 @@ use crate::{
     human,
     output::table,
 };
-use swell_api::release::{ImageQuery, ImageView};
+use swell_api::build::release::{ImageQuery, ImageView};
 use swell_client::{Answer, api};
-use swell_model::image::ImageName;
+use swell_values::image::ImageName;
 
 /// Subcommands of `swell image`
 #[derive(Debug, clap::Subcommand)]

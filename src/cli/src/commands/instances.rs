@@ -12,12 +12,12 @@ use crate::{
     failure::{Exit, Failure, Result},
     input::{parse, parse_optional},
 };
-use swell_api::{
-    fleet::DeploymentView,
+use swell_api::fleet::{
+    DeploymentView,
     services::{MoveInstance, ScaleServices},
 };
 use swell_client::{Answer, Client, api};
-use swell_model::placement::MovedData;
+use swell_records::placement::MovedData;
 
 /// `swell scale PIPELINE SERVICE=N…`
 #[derive(Debug, clap::Args)]

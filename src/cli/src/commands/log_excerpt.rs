@@ -7,7 +7,7 @@ use crate::{
     human,
     output::Tone,
 };
-use swell_api::log::{ExcerptLineView, ExcerptQuery, ExcerptView};
+use swell_api::build::log::{ExcerptLineView, ExcerptQuery, ExcerptView};
 use swell_client::{Answer, Client, api};
 
 /// The flags of `swell logs` that ask for an excerpt.

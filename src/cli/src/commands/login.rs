@@ -15,7 +15,7 @@ use crate::{
     trust,
 };
 use swell_client::api;
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// The longest token, in bytes.
 const TOKEN_BYTES_MAX: u64 = 4096;

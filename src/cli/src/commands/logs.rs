@@ -19,11 +19,11 @@ use crate::{
     output::Tone,
 };
 use swell_api::{
-    log::{LogLine, LogQuery, ServiceLogEntry, ServiceLogQuery},
+    build::log::{LogLine, LogQuery, ServiceLogEntry, ServiceLogQuery},
     open::Open,
 };
 use swell_client::{Answer, Client, ErrorKind, api};
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// `swell logs WHAT`
 #[derive(Debug, clap::Args)]

@@ -9,11 +9,11 @@ use crate::{
     human,
     output::table,
 };
-use swell_api::members::{
+use swell_api::cluster::members::{
     FeatureLevel, MemberView, MembersView, ServerRemovalQuery, TransferRequest,
 };
 use swell_client::{Answer, Client, api};
-use swell_model::ids::ServerName;
+use swell_values::ids::ServerName;
 
 /// Options of `swell cluster leave` and `swell cluster remove`
 #[derive(Debug, clap::Args)]

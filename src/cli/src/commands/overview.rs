@@ -16,19 +16,19 @@ use crate::{
 };
 use swell_api::{
     build::BuildView,
-    condition::ConditionView,
+    cluster::{
+        ConditionView,
+        overview::{OverviewQuery, OverviewView},
+    },
     fleet::{DeploymentView, EnvironmentView},
-    overview::{OverviewQuery, OverviewView},
-    rollout::RolloutView,
-    rollout_requests::RolloutFilter,
+    rollout::{RolloutView, requests::RolloutFilter},
 };
 use swell_client::{Answer, Client, PAGE_ITEMS, api};
-use swell_model::{
+use swell_records::{
     condition::ConditionKind,
-    ids::ReleaseId,
     rollout::{RestartState, RolloutState},
-    units::Millis,
 };
+use swell_values::{ids::ReleaseId, units::Millis};
 
 /// The pipelines that an overview is about.
 #[derive(Debug, Clone, Copy)]

@@ -18,11 +18,13 @@ use crate::{
 };
 use swell_api::{
     open::Open,
-    pipeline::{CreatePipeline, EditPipeline, PipelineView, SourceView},
-    skipped_push::SkippedPushView,
+    pipeline::{
+        CreatePipeline, EditPipeline, PipelineView, SourceView, skipped_push::SkippedPushView,
+    },
 };
 use swell_client::{Answer, api};
-use swell_model::{pipeline::Source, units::Millis};
+use swell_records::pipeline::Source;
+use swell_values::units::Millis;
 
 /// Subcommands of `swell pipeline`
 #[derive(Debug, clap::Subcommand)]

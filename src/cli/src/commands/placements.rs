@@ -10,7 +10,7 @@ use crate::{
     output::table,
     past_time::PastTime,
 };
-use swell_api::placement::PlacementQuery;
+use swell_api::fleet::placement::PlacementQuery;
 use swell_client::{Answer, api};
 
 /// Lists the placements of one pipeline or all, by environment and then by pipeline.

@@ -8,12 +8,12 @@ use crate::{
     human,
     input::{parse, parse_optional},
 };
-use swell_api::{
+use swell_api::rollout::{
     plan::{PlanView, PlannedWaveView},
-    rollout_requests::CreatePlan,
+    requests::CreatePlan,
 };
 use swell_client::Answer;
-use swell_model::rollout::Purpose;
+use swell_records::rollout::Purpose;
 
 /// How many targets of a wave are listed by name.
 const NAMED_MAX: usize = 8;

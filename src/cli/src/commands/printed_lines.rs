@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use swell_model::service_logs::LOG_RUNS_MAX;
+use swell_wire::service_logs::LOG_RUNS_MAX;
 
 /// The newest printed line of each process, by target and run.
 #[derive(Default)]

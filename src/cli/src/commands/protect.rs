@@ -3,11 +3,11 @@
 
 use crate::{context::Context, human};
 use swell_api::{
+    access::protection::{AddWindow, ProtectionView},
     fleet::EnvironmentView,
-    protection::{AddWindow, ProtectionView},
 };
 use swell_client::{Request, api};
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// Arguments of `swell env protect`.
 #[derive(Debug, clap::Args)]

@@ -16,13 +16,14 @@ use crate::{
     new_file::NewFile,
     output::info,
 };
-use swell_api::{cluster::SigningKeyView, release::ReleaseView};
+use swell_api::{build::release::ReleaseView, cluster::SigningKeyView};
 use swell_client::{Answer, api};
-use swell_model::{build::provenance::Expected, digest::Digest, repository::CommitId};
+use swell_records::{build::provenance::Expected, repository::CommitId};
 use swell_security::{
     bundle::digest_of_file,
     provenance::{ENVELOPE_BYTES_MAX, open_envelope},
 };
+use swell_values::digest::Digest;
 
 /// The extension that in-toto appends to a file's name for its attestations.
 const EXTENSION: &str = "intoto.jsonl";

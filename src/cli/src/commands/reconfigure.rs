@@ -10,7 +10,7 @@ use crate::{
     follow::FollowArgs,
     input::parse,
 };
-use swell_api::rollout_requests::CreateReconfiguration;
+use swell_api::rollout::requests::CreateReconfiguration;
 use swell_client::api;
 
 /// `swell reconfigure PIPELINE`

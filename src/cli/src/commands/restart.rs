@@ -13,10 +13,13 @@ use crate::{
     input::{parse, parse_optional},
 };
 use swell_api::{
-    fleet::DeploymentView, health::RestartView, open::Open, rollout_requests::CreateRestart,
+    fleet::{DeploymentView, health::RestartView},
+    open::Open,
+    rollout::requests::CreateRestart,
 };
 use swell_client::{Answer, Client, api};
-use swell_model::{rollout::RestartState, units::Millis};
+use swell_records::rollout::RestartState;
+use swell_values::units::Millis;
 
 /// `swell restart PIPELINE`
 #[derive(Debug, clap::Args)]

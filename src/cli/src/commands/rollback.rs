@@ -8,7 +8,7 @@ use crate::{
     follow::FollowArgs,
     input::{parse, parse_optional},
 };
-use swell_api::rollout_requests::{CreatePlan, CreateRollback};
+use swell_api::rollout::requests::{CreatePlan, CreateRollback};
 use swell_client::api;
 
 /// `swell rollback PIPELINE`

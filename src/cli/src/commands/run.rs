@@ -18,13 +18,12 @@ use crate::{
 };
 use swell_api::{
     request::Why,
-    task::{CreateTask, TaskInput, TaskView, TerminalSize},
+    rollout::task::{CreateTask, TaskInput, TaskView, TerminalSize},
 };
 use swell_client::{Answer, Client, api};
-use swell_model::{
-    task::{TaskState, messages::INPUT_BYTES_MAX},
-    units::Millis,
-};
+use swell_records::task::TaskState;
+use swell_values::units::Millis;
+use swell_wire::task::messages::INPUT_BYTES_MAX;
 
 /// Arguments of `swell run`.
 #[derive(Debug, clap::Args)]

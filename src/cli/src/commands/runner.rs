@@ -12,9 +12,12 @@ use crate::{
     output::table,
     roles::RunnerCommand,
 };
-use swell_api::{fleet::RunnerView, fleet_requests::EditRunner, open::Open};
+use swell_api::{
+    fleet::{RunnerView, requests::EditRunner},
+    open::Open,
+};
 use swell_client::{Answer, api};
-use swell_model::build::RunnerState;
+use swell_records::build::RunnerState;
 
 /// Polling interval while a runner drains. The timeouts of its builds limit the total wait.
 const DRAINED_EVERY: Duration = Duration::from_secs(1);

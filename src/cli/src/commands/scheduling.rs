@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{context::Context, flag_values::key_value, human};
-use swell_api::scheduling::{CronView, EditScheduling, SchedulingView};
+use swell_api::pipeline::scheduling::{CronView, EditScheduling, SchedulingView};
 
 /// The priority, runners and schedule of builds. Omitted flags leave their settings unchanged.
 #[derive(Debug, clap::Args)]

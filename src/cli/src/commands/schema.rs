@@ -4,7 +4,7 @@ use crate::{
     context::Context,
     failure::{Exit, Result},
 };
-use swell_model::pipeline_file::json_schema;
+use swell_pipeline_file::json_schema;
 
 /// Runs `swell schema`. Prints JSON even without `--json`.
 pub fn run(context: &Context) -> Result<Exit> {

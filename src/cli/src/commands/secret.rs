@@ -21,12 +21,14 @@ use crate::{
     output::table,
 };
 use swell_api::{
-    rollout::RotationView,
-    rollout_requests::CreateRotation,
-    secret::{RemoveSecret, RevealSecret, RevokeSecretVersion, SecretScope, SecretView, SetSecret},
+    access::secret::{
+        RemoveSecret, RevealSecret, RevokeSecretVersion, SecretScope, SecretView, SetSecret,
+    },
+    rollout::{RotationView, requests::CreateRotation},
 };
 use swell_client::{Answer, Client, api};
-use swell_model::secret::{Scope, VALUE_BYTES_MAX};
+use swell_records::secret::Scope;
+use swell_values::secret::VALUE_BYTES_MAX;
 
 /// Subcommands of `swell secret`
 #[derive(Debug, clap::Subcommand)]

@@ -3,9 +3,9 @@
 
 use super::choose;
 use crate::{failure::Result, human};
-use swell_api::{event::EventQuery, fleet::DeploymentView, release::ReleaseView};
+use swell_api::{build::release::ReleaseView, event::EventQuery, fleet::DeploymentView};
 use swell_client::{Answer, Client, api};
-use swell_model::event::EventKind;
+use swell_records::event::EventKind;
 
 /// How many events of a release are read.
 const EVENTS_MAX: usize = 100;

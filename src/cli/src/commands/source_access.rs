@@ -6,7 +6,7 @@ use crate::{
     failure::{Failure, Result, file_error},
     input::parse,
 };
-use swell_model::pipeline::GitLogin;
+use swell_records::pipeline::GitLogin;
 
 /// Access of a pipeline to private repositories.
 #[derive(Debug, clap::Args)]

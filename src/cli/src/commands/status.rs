@@ -19,16 +19,17 @@ use crate::{
     traffic,
 };
 use swell_api::{
-    build::AttemptView,
-    cache::CacheView,
-    egress::{EgressEntryView, EgressView},
+    build::{
+        AttemptView,
+        cache::CacheView,
+        egress::{EgressEntryView, EgressView},
+    },
     pipeline::PipelineView,
     rollout::RolloutView,
 };
 use swell_client::{Answer, api};
-use swell_model::{
-    build::cache::CacheResult, ids::ReleaseId, rollout::RolloutState, units::Millis,
-};
+use swell_records::{build::cache::CacheResult, rollout::RolloutState};
+use swell_values::{ids::ReleaseId, units::Millis};
 
 /// `swell status [ID]`
 #[derive(Debug, clap::Args)]

@@ -13,10 +13,10 @@ use crate::{
 };
 use swell_api::{
     request::Why,
-    task::{OutputQuery, ResolveTask, TaskFilter, TaskView, TasksView},
+    rollout::task::{OutputQuery, ResolveTask, TaskFilter, TaskView, TasksView},
 };
 use swell_client::{Answer, Client, api};
-use swell_model::task::TaskState;
+use swell_records::task::TaskState;
 
 /// Subcommands of `swell task`.
 #[derive(Debug, clap::Subcommand)]

@@ -6,9 +6,9 @@ use crate::{
     human,
     output::Tone,
 };
-use swell_api::test_results::{FailedTestView, TestCountsView, TestResultsView};
+use swell_api::build::test_results::{FailedTestView, TestCountsView, TestResultsView};
 use swell_client::{Answer, api};
-use swell_model::ids::BuildId;
+use swell_values::ids::BuildId;
 
 /// `swell tests BUILD`
 #[derive(Debug, clap::Args)]

@@ -14,12 +14,13 @@ use crate::{
     output::{Tone, table},
 };
 use swell_api::{
+    access::token::{NewToken, Renewal, TokenFilter, TokenView},
     open::Open,
     request::Why,
-    token::{NewToken, Renewal, TokenFilter, TokenView},
 };
 use swell_client::{Answer, Client, Request, api};
-use swell_model::{ids::TokenId, principal::Role, token::TokenState, units::Millis};
+use swell_records::token::TokenState;
+use swell_values::{ids::TokenId, principal::Role, units::Millis};
 
 /// Subcommands of `swell token`
 #[derive(Debug, clap::Subcommand)]

@@ -10,7 +10,7 @@ use crate::{
 };
 use swell_api::pipeline::{SetTrigger, TriggerView};
 use swell_client::{Answer, api};
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// Subcommands of `swell trigger`
 #[derive(Debug, clap::Subcommand)]

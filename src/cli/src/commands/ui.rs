@@ -6,7 +6,7 @@ use crate::{
     context::Context,
     failure::{Exit, Result},
 };
-use swell_api::token::SignInLinkView;
+use swell_api::access::token::SignInLinkView;
 use swell_client::api;
 
 /// Runs `swell ui`.

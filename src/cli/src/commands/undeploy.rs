@@ -6,7 +6,7 @@ use crate::{
     failure::{Exit, Result},
     input::parse,
 };
-use swell_api::fleet_requests::Undeploy;
+use swell_api::fleet::requests::Undeploy;
 use swell_client::api;
 
 /// `swell undeploy PIPELINE`

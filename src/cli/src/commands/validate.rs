@@ -14,7 +14,7 @@ use crate::{
     human,
     output::Tone,
 };
-use swell_model::pipeline_file::{Diagnostic, FILE_BYTES_MAX, PipelineFile, Start};
+use swell_pipeline_file::{Diagnostic, FILE_BYTES_MAX, PipelineFile, Start};
 use swell_system::cron::schedule_mistake;
 
 /// `swell validate [FILE]`

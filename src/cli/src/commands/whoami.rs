@@ -5,7 +5,7 @@ use crate::{
     failure::{Exit, Result},
     human,
 };
-use swell_api::token::WhoamiView;
+use swell_api::access::token::WhoamiView;
 use swell_client::{Answer, api};
 
 /// Names the caller's token and its expiry.

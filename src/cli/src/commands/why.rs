@@ -10,12 +10,10 @@ use crate::{
     once::Once,
     traffic,
 };
-use swell_api::{event::EventView, rollout::RolloutView, why::WhyView};
+use swell_api::{cluster::why::WhyView, event::EventView, rollout::RolloutView};
 use swell_client::{Answer, api};
-use swell_model::{
-    event::{DataKey, EventKind},
-    ids::ReleaseId,
-};
+use swell_records::event::{DataKey, EventKind};
+use swell_values::ids::ReleaseId;
 
 /// `swell why ID`
 #[derive(Debug, clap::Args)]

@@ -5,9 +5,13 @@ use crate::{
     human,
     once::{Once, folded},
 };
-use swell_api::{build::BuildView, failure::FailedTargetView, open::Open, rollout::RolloutView};
-use swell_model::rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict};
-use swell_model::task::TaskState;
+use swell_api::{
+    build::BuildView, fleet::failure::FailedTargetView, open::Open, rollout::RolloutView,
+};
+use swell_records::{
+    rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict},
+    task::TaskState,
+};
 
 /// How many failed targets are shown.
 const TARGETS_SHOWN_MAX: usize = 3;

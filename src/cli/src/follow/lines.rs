@@ -10,7 +10,7 @@ use swell_api::{
     open::Open,
     rollout::{Counts, RolloutView, VerdictView},
 };
-use swell_model::rollout::{RolloutState, Verdict};
+use swell_records::rollout::{RolloutState, Verdict};
 
 /// One line for each change from `old` to `new`. `old` is `None` on the first call.
 pub fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<String> {

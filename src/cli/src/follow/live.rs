@@ -18,7 +18,7 @@ use swell_client::{
     Answer, Client,
     sse::{Feed, Item},
 };
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// The result of following a build or rollout.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ pub use lines::{counts, verdict};
 pub use live::follow;
 pub use resource::{FollowedResource, ResourceKind, short_ref};
 
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// The flags of commands that follow what they start.
 #[derive(Debug, Clone, Default, clap::Args)]

@@ -7,11 +7,11 @@ use crate::{
 };
 use swell_api::{build::BuildView, open::Open, rollout::RolloutView};
 use swell_client::{Answer, Client, api};
-use swell_model::{
+use swell_records::{
     build::BuildState,
-    ids::{BuildId, RolloutId},
     rollout::{Purpose, RolloutState, Verdict},
 };
+use swell_values::ids::{BuildId, RolloutId};
 
 /// The kind of resource that an id names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

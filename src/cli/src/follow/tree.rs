@@ -15,7 +15,7 @@ use swell_api::{
     build::BuildView,
     rollout::{GateView, RolloutView},
 };
-use swell_model::rollout::WaveStatus;
+use swell_records::rollout::WaveStatus;
 
 /// How many waves are drawn.
 const WAVES_SHOWN_MAX: usize = 40;

@@ -164,7 +164,7 @@ async fn verify_on_lagging_server(
     reply: fn(serde_json::Value) -> Reply,
 ) -> super::fake::Said {
     use std::sync::atomic::{AtomicBool, Ordering};
-    use swell_model::digest::Digest;
+    use swell_values::digest::Digest;
     let has_caught_up = AtomicBool::new(false);
     let server = Fake::start(move |seen| {
         if seen.path == "/v1/cluster" {

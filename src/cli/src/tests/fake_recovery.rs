@@ -9,7 +9,7 @@ use crate::{
     recovery::{BackupFile, NewGeneration, Recovery},
     roles::MemberArgs,
 };
-use swell_model::backup::{BackupManifest, RecoveryPoint};
+use swell_records::backup::{BackupManifest, RecoveryPoint};
 
 pub struct FakeRecovery;
 

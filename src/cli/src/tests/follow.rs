@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use serde_json::{Value, json};
+use swell_records::rollout::FAILURES_KEPT_MAX;
 
 use super::fake::{Fake, Reply, Seen, typed, until};
 use crate::Exit;
@@ -574,7 +575,7 @@ async fn unreachable_server_fails_soon_with_hint() {
 
 #[tokio::test]
 async fn count_of_failed_targets_is_a_lower_bound_where_the_server_keeps_no_more() {
-    let most = swell_model::rollout::FAILURES_KEPT_MAX;
+    let most = FAILURES_KEPT_MAX;
     for (count, expected) in [
         (most - 1, format!("and {} targets more", most - 4)),
         (most, format!("and at least {} targets more", most - 3)),

@@ -11,7 +11,9 @@ use super::{
     tree::leaves,
 };
 use crate::Exit;
+use swell_records::backup::BackupManifest;
 use swell_security::{SealKey, provenance::SigningKey};
+use swell_values::digest::Digest;
 
 /// An artifact's digest.
 const DIGEST: &str = "sha256:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
@@ -75,7 +77,7 @@ pub fn fine(seen: &Seen) -> Reply {
         }
         ("GET", ["v1", "tokens"]) => one("ada"),
         ("GET", ["v1", "audit", "chain"]) => {
-            json!({ "events": 9, "up_to": "9.0", "previous": swell_model::digest::Digest::default(), "head": DIGEST })
+            json!({ "events": 9, "up_to": "9.0", "previous": Digest::default(), "head": DIGEST })
         }
         ("GET", ["readyz"]) => {
             json!({ "ready": true, "checks": [{ "name": "leader", "ok": true, "detail": "server 1" }] })
@@ -86,7 +88,7 @@ pub fn fine(seen: &Seen) -> Reply {
             return Reply::Stream(vec![format!("id: 4.0\nevent: event\ndata: {event}\n\n")], true);
         }
         ("GET", ["v1", "events"]) if seen.query.contains("subject=cluster") => {
-            let manifest = swell_model::backup::BackupManifest::default().digest();
+            let manifest = BackupManifest::default().digest();
             json!({ "items": [{ "kind": "backup.created", "data": { "manifest": manifest } }] })
         }
         ("GET", ["v1", "events"]) => json!({ "items": [event], "next": null }),
@@ -372,7 +374,7 @@ fn prepare(folder: &Path) {
     std::fs::write(folder.join("swell.toml"), "[service.app]\ncommand = [\"bin/app\"]\n").unwrap();
     std::fs::write(folder.join("key.pub"), "age1pq1\n").unwrap();
     let key = SigningKey::of(&SealKey::from_hex(&"0".repeat(64)).unwrap()).unwrap();
-    let subject = json!([{ "digest": { "sha256": swell_model::digest::Digest::of(b"").hex() } }]);
+    let subject = json!([{ "digest": { "sha256": swell_values::digest::Digest::of(b"").hex() } }]);
     let statement =
         json!({ "predicateType": "https://slsa.dev/provenance/v1", "subject": subject })
             .to_string();

@@ -9,7 +9,7 @@ use super::{
     unhealthy::answering,
 };
 use crate::Exit;
-use swell_model::pipeline_file::PipelineFile;
+use swell_pipeline_file::PipelineFile;
 
 #[tokio::test]
 async fn status_at_a_time_lists_placements_by_environment() {

@@ -4,12 +4,17 @@ use serde::de::IgnoredAny;
 
 use crate::request::Request;
 use swell_api::{
+    access::{
+        secret::{
+            RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretView,
+            SetSecret,
+        },
+        token::{
+            NewJoinToken, NewToken, Renewal, SignInLinkView, TokenFilter, TokenView, WhoamiView,
+        },
+    },
     page::Page,
     request::Why,
-    secret::{
-        RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretView, SetSecret,
-    },
-    token::{NewJoinToken, NewToken, Renewal, SignInLinkView, TokenFilter, TokenView, WhoamiView},
 };
 
 /// Creates a token with which machines join the cluster.

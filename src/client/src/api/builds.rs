@@ -2,11 +2,13 @@
 
 use crate::{request::Request, response::Download};
 use swell_api::{
-    build::{BuildFilter, BuildView, CreateBuild},
-    log::{ExcerptQuery, ExcerptView, LogQuery},
+    build::{
+        BuildFilter, BuildView, CreateBuild,
+        log::{ExcerptQuery, ExcerptView, LogQuery},
+        test_results::TestResultsView,
+    },
     page::Page,
     request::Why,
-    test_results::TestResultsView,
 };
 
 /// Lists builds, newest first, without their attempts.

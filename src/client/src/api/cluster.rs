@@ -1,14 +1,16 @@
 //! The operations on the servers, their keys and backups.
 
+use serde::de::IgnoredAny;
+
 use crate::{request::Request, response::Download};
 use swell_api::{
     cluster::{
         AuthorityView, BackupStatusView, ClusterView, NewBackup, ReadyQuery, ReadyView,
         SealKeyView, SigningKeyView,
-    },
-    members::{
-        FeatureLevel, MembersView, ServerRemovalQuery, ServerRemovalView, TransferRequest,
-        TransferView,
+        members::{
+            FeatureLevel, MembersView, ServerRemovalQuery, ServerRemovalView, TransferRequest,
+            TransferView,
+        },
     },
     request::Why,
 };
@@ -50,7 +52,7 @@ pub fn rotate_authority(body: &Why) -> Request<AuthorityView> {
 }
 
 /// Permanently raises the feature level.
-pub fn raise_feature_level(body: &FeatureLevel) -> Request<FeatureLevel> {
+pub fn raise_feature_level(body: &FeatureLevel) -> Request<IgnoredAny> {
     Request::post("/v1/cluster/feature-level", &[]).json(body)
 }
 

@@ -2,16 +2,18 @@
 
 use crate::request::Request;
 use swell_api::{
-    fleet::{DeploymentView, EnvironmentView},
-    fleet_requests::{
-        CreateEnvironment, DeploymentFilter, EditEnvironment, FreezeEnvironment, Undeploy,
+    access::protection::{AddWindow, ProtectionView},
+    fleet::{
+        DeploymentView, EnvironmentView,
+        lifecycle::{ImpactView, Rename},
+        placement::{PlacementQuery, PlacementView},
+        requests::{
+            CreateEnvironment, DeploymentFilter, EditEnvironment, FreezeEnvironment, Undeploy,
+        },
+        services::{MoveInstance, ScaleServices},
     },
-    lifecycle::{ImpactView, Rename},
     page::Page,
-    placement::{PlacementQuery, PlacementView},
-    protection::{AddWindow, ProtectionView},
     request::Why,
-    services::{MoveInstance, ScaleServices},
 };
 
 /// Lists the deployments of all environments, by environment and pipeline.

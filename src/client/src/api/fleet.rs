@@ -4,11 +4,13 @@ use serde::de::IgnoredAny;
 
 use crate::request::Request;
 use swell_api::{
-    certificate::{CertificateRequest, CertificateView},
-    distribution::PeerPortsView,
-    fleet::{GatewayView, RunnerView, TargetView},
-    fleet_requests::{CordonTarget, DrainTarget, EditRunner, RelabelTarget, TargetFilter},
-    lifecycle::{ImpactView, Rename},
+    access::certificate::{CertificateRequest, CertificateView},
+    fleet::{
+        GatewayView, RunnerView, TargetView,
+        distribution::PeerPortsView,
+        lifecycle::{ImpactView, Rename},
+        requests::{CordonTarget, DrainTarget, EditRunner, RelabelTarget, TargetFilter},
+    },
     page::Page,
 };
 

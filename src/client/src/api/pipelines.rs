@@ -4,18 +4,20 @@ use serde::de::IgnoredAny;
 
 use crate::{request::Request, response::Download};
 use swell_api::{
-    build::BuildView,
-    forge::{ForgeSummary, ForgeView},
-    lifecycle::{ImpactView, Rename},
-    log::ServiceLogQuery,
+    access::protection::{ChangeFlag, FlagFilter, FlagsView},
+    build::{
+        BuildView,
+        log::ServiceLogQuery,
+        release::{CommitQuery, CommitsView, ImportQuery},
+    },
+    fleet::lifecycle::{ImpactView, Rename},
     page::Page,
     pipeline::{
         BranchPattern, CreatePipeline, CreateRepository, EditPipeline, EditRepository,
         PipelineView, RepositoryView, SetTrigger, TriggerView,
+        forge::{ForgeSummary, ForgeView},
     },
-    protection::{ChangeFlag, FlagFilter, FlagsView},
-    release::{CommitQuery, CommitsView, ImportQuery},
-    task::{TaskFilter, TasksView},
+    rollout::task::{TaskFilter, TasksView},
 };
 
 /// Lists forges by name.

@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::{request::Request, response::Download};
 use swell_api::{
+    build::release::{ArtifactFilter, ArtifactView, ImageQuery, ImageView, ReleaseView},
     page::Page,
-    release::{ArtifactFilter, ArtifactView, ImageQuery, ImageView, ReleaseView},
 };
 
 /// Lists artifacts by digest.

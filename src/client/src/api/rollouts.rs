@@ -2,15 +2,16 @@
 
 use crate::request::Request;
 use swell_api::{
-    distribution::SpreadView,
-    fleet::DeploymentView,
+    fleet::{DeploymentView, distribution::SpreadView},
     page::Page,
-    plan::PlanView,
     request::Why,
-    rollout::{RolloutView, RotationView},
-    rollout_requests::{
-        CreatePlan, CreateReconfiguration, CreateRestart, CreateRollback, CreateRollout,
-        CreateRotation, Promote, RolloutFilter,
+    rollout::{
+        RolloutView, RotationView,
+        plan::PlanView,
+        requests::{
+            CreatePlan, CreateReconfiguration, CreateRestart, CreateRollback, CreateRollout,
+            CreateRotation, Promote, RolloutFilter,
+        },
     },
     traffic::PreviewView,
 };

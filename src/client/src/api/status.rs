@@ -2,13 +2,14 @@
 
 use crate::request::Request;
 use swell_api::{
-    cluster::{ChainQuery, ChainView},
-    condition::ConditionsView,
+    cluster::{
+        ChainQuery, ChainView, ConditionsView,
+        overview::{OverviewQuery, OverviewView},
+        why::WhyView,
+    },
     event::{EventQuery, EventView},
-    lifecycle::{LeftoverKind, LeftoversView},
-    overview::{OverviewQuery, OverviewView},
+    fleet::lifecycle::{LeftoverKind, LeftoversView},
     page::Page,
-    why::WhyView,
 };
 
 /// Verifies the hash chain of up to 2,000 events, archived or not.

@@ -3,7 +3,7 @@
 use crate::request::Request;
 use swell_api::{
     request::Why,
-    task::{
+    rollout::task::{
         CreateTask, OutputQuery, ResolveTask, TaskInput, TaskInputView, TaskOutputView, TaskView,
     },
 };

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::*;
-use swell_api::{fleet_requests::TargetFilter, rollout_requests::CreateReconfiguration};
+use swell_api::{fleet::requests::TargetFilter, rollout::requests::CreateReconfiguration};
 
 /// Whether the OpenAPI document has the operation that `function` builds, with the same name,
 /// method, path and type of body. `function` is the source text that follows `pub fn`.

@@ -3,10 +3,8 @@
 use futures::future::join_all;
 
 use super::support::{Content, Node, PIECE, Reply, Source, damage, free_address};
-use swell_model::{
-    distribution::{FetchRole, Peer},
-    units::ByteSize,
-};
+use swell_values::units::ByteSize;
+use swell_wire::distribution::{FetchRole, Peer};
 
 async fn cache(server: &Source, pieces: usize) -> Node {
     Node::start_with(9, &[server], |options| {

@@ -13,10 +13,8 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::support::{Content, Node, PIECE, Reply, Source, damage, free_address};
-use swell_model::{
-    distribution::{FetchRole, Peer},
-    units::ByteSize,
-};
+use swell_values::units::ByteSize;
+use swell_wire::distribution::{FetchRole, Peer};
 
 /// A node that has all of `content`, and lists `neighbors`.
 async fn holder(

@@ -5,7 +5,8 @@ use std::{fs, sync::Arc, time::Duration};
 
 use super::support::{Content, Node, Reply, Source, damage, eventually};
 use crate::{FetchError, SourceError};
-use swell_model::{digest::Digest, distribution::FetchRole, units::ByteSize};
+use swell_values::{digest::Digest, units::ByteSize};
+use swell_wire::distribution::FetchRole;
 
 #[tokio::test]
 async fn each_piece_is_fetched_once_and_the_archive_goes_when_nothing_wants_it() {

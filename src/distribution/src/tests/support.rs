@@ -27,16 +27,16 @@ use swell_artifacts::{
     pack::Packed,
     pieces::ContentHasher,
 };
-use swell_model::{
+use swell_security::PeerKey;
+use swell_session::Servers;
+use swell_values::{
     digest::Digest,
-    distribution::{
-        ArtifactRef, DistributionPlan, FetchReport, FetchRole, Peer, PlannedArtifact, Swarm,
-    },
     ids::RolloutId,
     units::{ByteSize, Timestamp},
 };
-use swell_security::PeerKey;
-use swell_session::Servers;
+use swell_wire::distribution::{
+    ArtifactRef, DistributionPlan, FetchReport, FetchRole, Peer, PlannedArtifact, Swarm,
+};
 
 pub const PIECE: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -14,10 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Certificates, Live, Status};
 use crate::{config::GatewayConfig, routes::table::TableHandle};
-use swell_model::{
-    certificate::{CertificateOffer, GATEWAYS_ASK_EVERY, GENERATION_HEADER, HostName},
-    digest::Digest,
-    units::{Millis, Timestamp},
+use swell_records::certificate::{
+    CertificateOffer, GATEWAYS_ASK_EVERY, GENERATION_HEADER, HostName,
 };
 use swell_security::{SealKey, site::SiteCertificate};
 use swell_session::Servers;
@@ -25,6 +23,10 @@ use swell_system::{
     checksummed_file::{self, Magic},
     clock::unix_ms,
     error_chain::chain,
+};
+use swell_values::{
+    digest::Digest,
+    units::{Millis, Timestamp},
 };
 
 const MAGIC: &Magic = b"SWELLCE1";

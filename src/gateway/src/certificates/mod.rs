@@ -11,7 +11,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-use swell_model::units::Timestamp;
+use swell_values::units::Timestamp;
 
 /// The path prefix under which a certificate authority fetches the answer to its challenge (RFC
 /// 8555, 8.3).

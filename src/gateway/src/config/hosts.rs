@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swell_model::{certificate::HostName, ids::EnvironmentName, routing::table::ServiceKey};
+use swell_records::certificate::HostName;
+use swell_values::{ids::EnvironmentName, service::ServiceKey};
 
 /// The services that a request can reach by its host. The default is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

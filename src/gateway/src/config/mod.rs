@@ -13,11 +13,11 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use hosts::Hosts;
-use swell_model::{
-    routing::{messages::ServedServices, table::ServiceKey},
+use swell_session::Servers;
+use swell_values::{
+    service::{ServedServices, ServiceKey},
     units::{ByteSize, Millis},
 };
-use swell_session::Servers;
 
 /// Configuration of a gateway. Every field has a default, but by default nothing is served.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -10,7 +10,8 @@ use std::{net::SocketAddr, sync::Arc};
 
 use super::endpoint::Endpoint;
 use crate::telemetry::measure::ReleaseMeter;
-use swell_model::{ids::ReleaseId, routing::table::Instance};
+use swell_values::ids::ReleaseId;
+use swell_wire::routing::table::Instance;
 
 /// The location of a gateway. A field is empty if it is not configured.
 #[derive(Debug, Clone, Default)]

@@ -4,7 +4,8 @@
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use swell_analysis::{Arm, Weight};
-use swell_model::{rollout::Split, routing::table::Instance};
+use swell_records::rollout::Split;
+use swell_wire::routing::table::Instance;
 
 use super::balance::{Candidate, Candidates, Place, pick, pick_untried};
 

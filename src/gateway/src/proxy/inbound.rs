@@ -8,7 +8,7 @@ use std::sync::{
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{protocol::headers::Peer, telemetry::measure::Meters};
-use swell_model::routing::table::ServiceKey;
+use swell_values::service::ServiceKey;
 
 /// A client's connection, counted while it or its tunnel is open.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use crate::{
     telemetry::{access_log::AccessLog, measure::Meters},
     transport::{upgrade::Tunnels, upstream::Upstream},
 };
-use swell_model::routing::table::ServiceKey;
+use swell_values::service::ServiceKey;
 
 /// Forwards requests. Each thread has its own proxy.
 #[derive(Debug)]

@@ -10,7 +10,8 @@ use super::{
     table::TableHandle,
     table_file::{self, SavedTable, TableFile},
 };
-use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
+use swell_values::ids::GatewayId;
+use swell_wire::desired::StateVersion;
 
 /// Interval between saves of a changing table, and delay before a failed save is retried. An
 /// instance that left the routes is drained only once that change is on disk, so this interval may

@@ -15,11 +15,11 @@ use hyper::HeaderMap;
 use tokio::sync::watch;
 
 use swell_analysis::Weight;
-use swell_model::{
-    ids::ReleaseId,
-    rollout::assignment::StateVersion,
+use swell_values::{ids::ReleaseId, service::ServiceKey};
+use swell_wire::{
+    desired::StateVersion,
     routing::{
-        table::{InstanceState, RouteTable, RoutesHash, ServiceKey, ServiceRoute, host_candidates},
+        table::{InstanceState, RouteTable, RoutesHash, ServiceRoute, host_candidates},
         update::{RouteUpdate, UpdateError},
     },
 };

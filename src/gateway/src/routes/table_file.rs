@@ -10,18 +10,18 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::table::TableHandle;
-use swell_model::{
-    rollout::assignment::StateVersion,
-    routing::{
-        messages::GatewayId,
-        table::RouteTable,
-        update::{RouteUpdate, UpdateError},
-    },
-};
 use swell_system::{
     checksummed_file::{self, Error, Magic},
     files::failed,
     value_log::{self, ValueLog},
+};
+use swell_values::ids::GatewayId;
+use swell_wire::{
+    desired::StateVersion,
+    routing::{
+        table::RouteTable,
+        update::{RouteUpdate, UpdateError},
+    },
 };
 
 const MAGIC: &Magic = b"SWELLRT2";

@@ -19,12 +19,12 @@ use crate::{
     telemetry::{access_log::AccessLog, measure::Meters, metrics},
     transport::response_body::ResponseBody,
 };
-use swell_model::{
-    digest::Digest,
-    rollout::assignment::StateVersion,
+use swell_system::metrics::Scrape;
+use swell_values::digest::Digest;
+use swell_wire::{
+    desired::StateVersion,
     routing::{measurement::LATENCY_BOUNDS_US, table::RouteTable},
 };
-use swell_system::metrics::Scrape;
 
 /// The admin endpoints of one gateway.
 #[derive(Debug)]

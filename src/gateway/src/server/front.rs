@@ -27,8 +27,8 @@ use crate::{
     protocol::{body::BoxError, closing::Lingering, headers::Peer},
     proxy::{Inbound, Proxy},
 };
-use swell_model::routing::table::ServiceKey;
 use swell_system::sockets::{Speaks, prepare, speaks};
+use swell_values::service::ServiceKey;
 
 /// The settings in which listeners differ.
 #[derive(Clone)]

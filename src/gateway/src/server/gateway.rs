@@ -34,7 +34,8 @@ use crate::{
     telemetry::{access_log::AccessLog, measure::Meters},
     transport::{upgrade::Tunnels, upstream::Upstream},
 };
-use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
+use swell_values::ids::GatewayId;
+use swell_wire::desired::StateVersion;
 
 /// A gateway whose addresses are bound. It answers requests once `run` is called.
 pub struct Gateway {

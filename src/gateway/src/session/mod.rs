@@ -13,18 +13,18 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::routes::table::TableHandle;
-use swell_model::{
-    rollout::assignment::StateVersion,
+use swell_session::{Client, Servers, SessionError, refusal_text};
+use swell_system::backoff::Backoff;
+use swell_values::{ids::GatewayId, service::ServedServices, units::Millis};
+use swell_wire::{
+    desired::StateVersion,
+    protocol::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal},
     routing::{
-        messages::{GatewayHello, GatewayId, GatewayToServer, ServedServices, ServerToGateway},
+        messages::{GatewayHello, GatewayToServer, ServerToGateway},
         traffic::{RECENT_EVERY, TRIALS_EVERY},
         update::{RouteUpdate, UpdateError},
     },
-    units::Millis,
-    wire::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, PROTOCOL_VERSION, Refusal},
 };
-use swell_session::{Client, Servers, SessionError, refusal_text};
-use swell_system::backoff::Backoff;
 use updates::{Applied, Updates};
 
 /// Initial delay before another server is tried. It doubles after each failure.

@@ -1,6 +1,6 @@
 //! Builds the messages in which a gateway reports its measurements.
 
-use swell_model::routing::messages::GatewayToServer;
+use swell_wire::routing::messages::GatewayToServer;
 
 use crate::routes::table::TableHandle;
 
@@ -31,7 +31,7 @@ fn batches<T>(mut items: impl Iterator<Item = T>, size: usize) -> impl Iterator<
 #[cfg(test)]
 mod tests {
     use swell_analysis::{Limits, Outcome, Recorder, Shares, Totals, User, Weight};
-    use swell_model::wire::FRAME_BYTES_MAX;
+    use swell_wire::protocol::FRAME_BYTES_MAX;
 
     use super::*;
 

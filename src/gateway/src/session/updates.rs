@@ -1,8 +1,8 @@
 //! Assembles route updates from their frames, and applies each update once it is complete.
 
 use crate::routes::table::TableHandle;
-use swell_model::{
-    rollout::assignment::StateVersion,
+use swell_wire::{
+    desired::StateVersion,
     routing::update::{RouteUpdate, UPDATE_FRAMES_MAX, UpdateError},
 };
 

@@ -11,13 +11,10 @@ use std::{
 
 use hyper::HeaderMap;
 use swell_analysis::{Arm, Fuse, Outcome, Recorder, Shares, User, Weight};
-use swell_model::{
-    ids::RolloutId,
-    rollout::Split,
-    routing::{table::ServiceKey, traffic::TrialReport},
-    units::Millis,
-};
+use swell_records::rollout::Split;
 use swell_system::clock::unix_ms;
+use swell_values::{ids::RolloutId, service::ServiceKey, units::Millis};
+use swell_wire::routing::traffic::TrialReport;
 use tokio::sync::Notify;
 
 use super::visitor::{IdSource, Visitor};

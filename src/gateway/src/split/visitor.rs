@@ -8,7 +8,8 @@ use hyper::{
     header::{self, HeaderName, HeaderValue},
 };
 use swell_analysis::User;
-use swell_model::{pipeline_file::Sticky, rollout::PREVIEW_HEADER};
+use swell_pipeline_file::Sticky;
+use swell_records::rollout::PREVIEW_HEADER;
 
 use crate::protocol::headers;
 

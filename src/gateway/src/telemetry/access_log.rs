@@ -18,7 +18,7 @@ use std::{
 use hyper::{Request, Response, header};
 use serde::Serialize;
 
-use swell_model::{ids::ReleaseId, routing::table::ServiceKey};
+use swell_values::{ids::ReleaseId, service::ServiceKey};
 
 /// Maximum number of queued lines. Further lines are dropped and counted.
 const WAITING_MAX: usize = 16_384;

@@ -9,16 +9,12 @@ use std::{
 };
 
 use swell_analysis::{Outcome, Recent, Totals};
-use swell_model::{
-    ids::ReleaseId,
-    routing::{
-        measurement::Counts,
-        table::ServiceKey,
-        traffic::{RECENT_WINDOW, RecentTraffic},
-    },
-    units::Millis,
-};
 use swell_system::clock::unix_ms;
+use swell_values::{ids::ReleaseId, service::ServiceKey, units::Millis};
+use swell_wire::routing::{
+    measurement::Counts,
+    traffic::{RECENT_WINDOW, RecentTraffic},
+};
 use tokio::sync::Notify;
 
 /// How long the counts of a release are kept after its last request, once it has left the table.

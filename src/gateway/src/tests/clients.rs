@@ -13,7 +13,7 @@ use tokio::{
 
 use super::support::*;
 use crate::instances::endpoint::FAILURES_BEFORE_EJECTION;
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 /// Opens an HTTP/2 connection with a flow-control window of `window` bytes per response. Also
 /// returns the connection's task.

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
 use super::support::*;
-use swell_model::units::Millis;
+use swell_values::units::Millis;
 
 #[derive(Default)]
 struct Connections {

@@ -13,7 +13,7 @@ use tokio_tungstenite::tungstenite::{Message, client::IntoClientRequest};
 
 use super::support::*;
 use crate::Listener;
-use swell_model::units::ByteSize;
+use swell_values::units::ByteSize;
 
 /// Answers with what it was sent: request line, header fields, body, trailers.
 async fn mirror() -> Upstream {

@@ -4,6 +4,7 @@ use std::{fs, path::Path};
 
 use reqwest::{Certificate, Client, Version, tls::TlsInfo};
 use serde_json::Value;
+use swell_values::units::Millis;
 
 use super::support::*;
 use crate::{Gateway, GatewayConfig, Listener};
@@ -135,7 +136,7 @@ async fn client_that_is_silent_after_its_handshake_is_closed() {
     let mut config = with_files(folder.path(), &["a"]);
     let mut roots = rustls::RootCertStore::empty();
     roots.add(write(&folder.path().join("a"), HOST, 4000).der().clone()).unwrap();
-    config.limits.header_read_timeout = swell_model::units::Millis(1000);
+    config.limits.header_read_timeout = Millis(1000);
 
     let gateway = Running::with(config).await;
     let client =

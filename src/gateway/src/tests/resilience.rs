@@ -18,10 +18,8 @@ use tokio::{
 };
 
 use super::support::*;
-use swell_model::{
-    routing::table::{Instance, InstanceState},
-    units::Millis,
-};
+use swell_values::units::Millis;
+use swell_wire::routing::table::{Instance, InstanceState};
 
 /// Clients that send requests as fast as they can until stopped. With `with_posts`, a tenth are
 /// POSTs.

@@ -20,18 +20,18 @@ use tokio::{
 use super::{state::FakeServer, support::*};
 use crate::GatewayConfig;
 use swell_analysis::{Arm, Figures, Limits, Shares, User, Weight};
-use swell_model::{
+use swell_pipeline_file::Sticky;
+use swell_records::rollout::{PREVIEW_HEADER, Round, Split, SplitPhase, Trial};
+use swell_session::Servers;
+use swell_values::{
     digest::Digest,
-    pipeline_file::Sticky,
-    rollout::{PREVIEW_HEADER, Round, Split, SplitPhase, Trial},
-    routing::{
-        messages::GatewayToServer,
-        table::{Instance, RouteTable, ServiceRoute},
-        traffic::TrialReport,
-    },
     units::{Millis, Timestamp},
 };
-use swell_session::Servers;
+use swell_wire::routing::{
+    messages::GatewayToServer,
+    table::{Instance, RouteTable, ServiceRoute},
+    traffic::TrialReport,
+};
 
 const USER: &str = "x-user";
 

@@ -11,16 +11,16 @@ use tokio_tungstenite::{
 
 use super::support::*;
 use crate::routes::table_file;
-use swell_model::{
+use swell_session::Servers;
+use swell_values::{service::ServedServices, units::Millis};
+use swell_wire::{
+    protocol::{PROTOCOL_VERSION, Refusal},
     routing::{
-        messages::{GatewayHello, GatewayToServer, ServedServices, ServerToGateway},
+        messages::{GatewayHello, GatewayToServer, ServerToGateway},
         table::{RouteTable, RoutesHash},
         update::RouteUpdate,
     },
-    units::Millis,
-    wire::{PROTOCOL_VERSION, Refusal},
 };
-use swell_session::Servers;
 
 #[tokio::test]
 async fn admin_endpoints_show_readiness_routes_and_metrics() {

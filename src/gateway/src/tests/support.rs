@@ -30,9 +30,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{Gateway, GatewayConfig, Listener, TableHandle, config::hosts::Hosts};
-use swell_model::{
-    rollout::assignment::StateVersion,
-    routing::table::{Instance, InstanceState, RouteTable, ServiceKey, ServiceRoute},
+use swell_values::service::ServiceKey;
+use swell_wire::{
+    desired::StateVersion,
+    routing::table::{Instance, InstanceState, RouteTable, ServiceRoute},
 };
 
 pub const SERVICE: &str = "shop/prod/web";

@@ -9,7 +9,7 @@ use crate::{
     error::GitError,
     files,
 };
-use swell_model::repository::CommitId;
+use swell_records::repository::CommitId;
 
 const SMUDGE: [&str; 4] =
     ["-c", "filter.lfs.process=git-lfs filter-process", "-c", "filter.lfs.required=true"];

@@ -4,10 +4,8 @@ use std::sync::Arc;
 
 use super::Mirrors;
 use crate::error::GitError;
-use swell_model::{
-    interfaces::SecretSource,
-    pipeline::{OpenLogins, Pipeline},
-};
+use swell_records::pipeline::{OpenLogins, Pipeline};
+use swell_wire::interfaces::SecretSource;
 
 impl Mirrors {
     /// Lets [`Self::for_pipeline`] open secrets, on a server.

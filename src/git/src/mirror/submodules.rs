@@ -7,7 +7,7 @@ use nix::fcntl::OFlag;
 
 use super::Mirror;
 use crate::{error::GitError, files};
-use swell_model::{pipeline::submodule::Submodule, repository::CommitId};
+use swell_records::{pipeline::submodule::Submodule, repository::CommitId};
 
 /// Maximum size of the settings in `.gitmodules` or `.lfsconfig`, in bytes.
 const SETTINGS_BYTES_MAX: usize = 128 << 10;

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use hyper::Method;
 
 use crate::limits::request_classes::RequestClass;
-use swell_model::principal::Role;
+use swell_values::principal::Role;
 
 /// The credential that an endpoint requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,8 +17,8 @@ use hyper::{
 use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
-use swell_model::{digest::Digest, units::Timestamp};
 use swell_security::SealKey;
+use swell_values::{digest::Digest, units::Timestamp};
 
 /// The subprotocol that the server selects, so that it does not echo the subprotocol that carries
 /// the session key.

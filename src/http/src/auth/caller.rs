@@ -4,7 +4,7 @@ use axum::extract::FromRequestParts;
 use hyper::{StatusCode, http::request::Parts};
 
 use crate::problem::Problem;
-use swell_model::principal::Principal;
+use swell_values::principal::Principal;
 
 /// The authenticated sender of a request. Only available behind the layer that verifies tokens.
 #[derive(Debug, Clone)]

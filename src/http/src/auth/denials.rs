@@ -14,13 +14,9 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use swell_model::{
-    event::cut,
-    ids::TokenId,
-    interfaces::{Proposal, Proposer},
-    principal::Principal,
-    token::{Denial, TokenAction},
-};
+use swell_records::token::{Denial, TokenAction};
+use swell_values::{ids::TokenId, principal::Principal, text::cut};
+use swell_wire::interfaces::{Proposal, Proposer};
 
 /// The period to which the limits below apply. Counts are recorded at its end.
 const WINDOW: Duration = Duration::from_secs(600);
@@ -186,7 +182,7 @@ fn tally<K: Ord>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swell_model::principal::Origin;
+    use swell_values::principal::Origin;
 
     #[test]
     fn flood_of_denials_is_counted_in_few_events_and_hides_no_token() {

@@ -14,16 +14,18 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::auth::peer::Peer;
-use swell_model::{
-    event::Subject,
-    ids::TokenId,
-    interfaces::{Proposal, Proposer as _, SessionSink},
-    principal::Principal,
+use swell_raft::{FeedItem, Node};
+use swell_records::{
     tables::{ReadTables, key},
     token::{Token, TokenAction},
+};
+use swell_values::{
+    ids::TokenId,
+    principal::Principal,
+    subject::Subject,
     units::{Millis, Timestamp},
 };
-use swell_raft::{FeedItem, Node};
+use swell_wire::interfaces::{Proposal, Proposer as _, SessionSink};
 
 /// Minimum interval between two reads of the change feed, so that not every write wakes this task.
 /// The next constant limits the batches per read.

@@ -30,12 +30,9 @@ use crate::{
     problem::Problem,
     reads::consistency,
 };
-use swell_model::{
-    fleet::is_cache,
-    principal::{Principal, Role},
-    token::Denial,
-};
+use swell_records::{fleet::is_cache, token::Denial};
 use swell_repositories::HostedRepositories;
+use swell_values::principal::{Principal, Role};
 
 /// Passes a request to its endpoint if the endpoint's rule allows it. Aborts the request if the
 /// response does not begin within the timeout.

@@ -9,15 +9,13 @@ use tokio::time::timeout;
 use crate::{
     app::App, auth::caller::Caller, enforcement::authentication::token_of, problem::Problem,
 };
-use swell_model::{
+use swell_records::token::{Denial, Grant};
+use swell_rules::token::admission::{Mismatch, admit_agent, admit_gateway};
+use swell_values::principal::Principal;
+use swell_wire::{
     interfaces::{Link, Outgoing},
-    principal::Principal,
+    protocol::{AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
     routing::messages::{GatewayHello, ServerToGateway},
-    token::{
-        Denial, Grant,
-        admission::{Mismatch, admit_agent, admit_gateway},
-    },
-    wire::{AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
 };
 
 /// A machine that is authenticated but has not sent its hello yet.

@@ -20,16 +20,16 @@ use crate::{
     limits::request_classes::{RequestClass, hold},
     problem::Problem,
 };
-use swell_model::{
-    event::Subject,
-    principal::{Origin, Principal},
+use swell_records::{
     tables::key,
-    token::{
-        Credential, Denial, Token,
-        proof::{Finding, Proof, Usage},
-    },
+    token::{Credential, Denial, Token},
 };
+use swell_rules::token::proof::{Finding, Proof, Usage};
 use swell_security::tokens;
+use swell_values::{
+    principal::{Origin, Principal},
+    subject::Subject,
+};
 
 const JOIN_AGAIN: &str = "remove `identity` from the machine's data directory, and start it with --join and a token from `swell cluster token`";
 

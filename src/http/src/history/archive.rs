@@ -16,18 +16,17 @@ use swell_artifacts::{
     },
     store::StoreError,
 };
-use swell_model::{
+use swell_raft::View;
+use swell_records::{
     archive::{ArchiveKind, SegmentSummary, segments_of},
     build::Build,
     cluster::Cluster,
-    event::{Event, EventSeq, Subject},
-    ids::PipelineName,
+    event::Event,
     pipeline::Pipeline,
     rollout::{Rollout, RolloutHead},
     tables::{ReadTables, TablesError, key},
-    units::Timestamp,
 };
-use swell_raft::View;
+use swell_values::{event_seq::EventSeq, ids::PipelineName, subject::Subject, units::Timestamp};
 
 /// The error code for a request that has reached its limit on archive reads.
 const OVER_LIMIT: &str = "archive_limit";
@@ -339,6 +338,8 @@ pub fn merge<R, K: Ord + Clone>(
 
 #[cfg(test)]
 mod tests {
+    use swell_values::units::Millis;
+
     use super::*;
 
     fn part(items: &[u64], more_below: Option<u64>) -> Part<u64, u64> {
@@ -347,9 +348,7 @@ mod tests {
 
     #[tokio::test]
     async fn slow_store_is_asked_for_fewer_records() {
-        let over_limit = || {
-            problem(SegmentError::OverLimit { bytes: 1, took: swell_model::units::Millis(5000) })
-        };
+        let over_limit = || problem(SegmentError::OverLimit { bytes: 1, took: Millis(5000) });
         let read = |count: usize| {
             std::future::ready(if count > 50 { Err(over_limit()) } else { Ok(count) })
         };

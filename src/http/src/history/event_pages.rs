@@ -14,11 +14,8 @@ use crate::{
 };
 use swell_api::event::{EventView, Only};
 use swell_artifacts::segments::events::Wanted;
-use swell_model::{
-    event::{Event, EventSeq, Subject},
-    ids::PipelineName,
-    units::Timestamp,
-};
+use swell_records::event::Event;
+use swell_values::{event_seq::EventSeq, ids::PipelineName, subject::Subject, units::Timestamp};
 
 /// Maximum number of events that one read returns while a page is filled.
 const READ_EVENTS_MAX: usize = 256;

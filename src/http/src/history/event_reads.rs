@@ -4,8 +4,9 @@ use hyper::StatusCode;
 
 use crate::problem::Problem;
 use swell_artifacts::segments::events::Wanted;
-use swell_model::event::{Event, EventSeq, Subject};
 use swell_raft::{EventStore, EventsError};
+use swell_records::event::Event;
+use swell_values::{event_seq::EventSeq, subject::Subject};
 
 /// Up to `limit` events after `after`, or 410 with the current cursor if they were deleted.
 pub fn read_events(

@@ -18,8 +18,9 @@ use crate::{
 };
 use hyper::StatusCode;
 use swell_artifacts::segments::events::Wanted;
-use swell_model::event::{Event, EventSeq, Subject};
 use swell_projections::event_tail::{EncodedEvent, Read};
+use swell_records::event::Event;
+use swell_values::{event_seq::EventSeq, subject::Subject};
 
 /// Maximum number of events that one read returns.
 const READ_EVENTS_MAX: usize = 256;

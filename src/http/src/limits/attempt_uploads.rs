@@ -6,7 +6,8 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use swell_model::{build::assignment::AttemptKey, digest::Digest, ids::RunnerName};
+use swell_values::{digest::Digest, ids::RunnerName};
+use swell_wire::build::assignment::AttemptKey;
 
 /// Maximum number of distinct objects per attempt. An attempt needs three, plus another log each
 /// time its runner restarts at the wrong moment.

@@ -20,7 +20,7 @@ use crate::{
     limits::request_classes::{Limits, RequestClass},
     problem::Problem,
 };
-use swell_model::principal::{Principal, Role};
+use swell_values::principal::{Principal, Role};
 
 /// The burst allowance: a principal that has been quiet may send this much time's worth of requests
 /// at once.
@@ -228,7 +228,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
     use RequestClass::{Read, Watch};
-    use swell_model::{ids::TokenId, principal::Origin};
+    use swell_values::{ids::TokenId, principal::Origin};
 
     fn quotas(rate: u32, concurrency: u32) -> Quotas {
         let quota =

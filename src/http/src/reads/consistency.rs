@@ -10,8 +10,8 @@ use hyper::{
     StatusCode,
     header::{HeaderName, HeaderValue},
 };
-use swell_model::interfaces::ProposeError;
 use swell_raft::Node;
+use swell_wire::interfaces::ProposeError;
 
 use crate::{auth::access_rules::Rule, limits::request_classes::RequestClass, problem::Problem};
 

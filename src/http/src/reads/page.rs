@@ -3,7 +3,7 @@
 
 use crate::problem::Problem;
 pub use swell_api::page::Page;
-use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
+use swell_records::tables::{Key, ReadTables, Record, Scan, TablesError};
 
 /// The default page size.
 pub const LIMIT_DEFAULT: usize = 50;
@@ -136,11 +136,11 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use swell_model::{
+    use swell_records::{
         build::OpenBuild,
-        ids::BuildId,
         tables::{MemoryTables, Tables},
     };
+    use swell_values::ids::BuildId;
 
     fn tables(count: u64) -> MemoryTables {
         let mut tables = MemoryTables::new();

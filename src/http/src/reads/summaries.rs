@@ -8,23 +8,29 @@ use crate::{
     reads::{memo::Memo, waits::Waits},
 };
 use swell_api::{
-    condition::ConditionView,
-    map::{self, FleetLayoutView, FleetMapView},
+    cluster::ConditionView,
+    fleet::map::{FleetLayoutView, FleetMapView},
     rollout::RolloutView,
 };
-use swell_model::{
-    condition::{
-        ConditionKind,
-        notices::{bad_end, failed_build, needs_repair},
-    },
-    fleet::map::FleetMap,
-    ids::{PipelineName, RolloutId},
+use swell_raft::View;
+use swell_records::{
+    condition::ConditionKind,
     pipeline::Pipeline,
     rollout::{Deployment, Rollout, RolloutHead},
     tables::{ReadTables, Scan, key},
+};
+use swell_rules::{
+    condition::notices::{bad_end, failed_build, needs_repair},
+    fleet::map::FleetMap,
+};
+use swell_values::{
+    ids::{PipelineName, RolloutId},
     units::Timestamp,
 };
-use swell_raft::View;
+use swell_views::{
+    condition::{build_condition, failure_conditions},
+    map,
+};
 
 /// Maximum number of pipelines whose fleet maps are cached. A map of 50,000 targets takes 140 kB.
 const MAPS_MAX: usize = 64;
@@ -85,12 +91,12 @@ impl Summaries {
 }
 
 fn all_pipelines(view: &View, waits: &Waits, now: Timestamp) -> Result<AllPipelines, Problem> {
-    let mut conditions = ConditionView::failures(view, now)?;
+    let mut conditions = failure_conditions(view, now)?;
 
     let mut names = Vec::new();
     view.for_each(Scan::all(), |pipeline: Pipeline| names.push(pipeline.name))?;
     for name in &names {
-        conditions.extend(failed_build(view, name)?.as_ref().map(ConditionView::build));
+        conditions.extend(failed_build(view, name)?.as_ref().map(build_condition));
     }
 
     let mut deployments = Vec::new();

@@ -9,19 +9,23 @@ use std::{
 };
 
 use crate::{problem::Problem, reads::memo::Memo};
-use swell_api::wait::{RolloutWait, waits_for};
-use swell_model::{
+use swell_api::rollout::wait::RolloutWait;
+use swell_raft::View;
+use swell_records::{
+    build::{Build, BuildState},
+    rollout::{Rollout, RolloutHead},
+    tables::TablesError,
+};
+use swell_rules::{
     build::{
-        Build, BuildState,
         queue::{QueueStatus, queue_status},
         schedule::BuildWait,
     },
-    ids::{BuildId, RolloutId},
-    interfaces::SessionSink,
-    rollout::{Rollout, RolloutHead, Stage},
-    tables::TablesError,
+    rollout::Stage,
 };
-use swell_raft::View;
+use swell_values::ids::{BuildId, RolloutId};
+use swell_views::wait::waits_for;
+use swell_wire::interfaces::SessionSink;
 
 /// Maximum age of a cached reason in a list. A list has hundreds of rollouts, and each reason takes
 /// milliseconds to compute.

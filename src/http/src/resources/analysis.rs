@@ -5,13 +5,10 @@ use futures::TryStreamExt as _;
 
 use super::rollouts;
 use crate::{app::App, input::At, problem::Problem};
-use swell_api::analysis::{AnalysisView, RoundView};
-use swell_model::{
-    digest::Digest,
-    ids::RolloutId,
-    rollout::{Evidence, Gate},
-    routing::traffic::{SeriesKey, SeriesPoint},
-};
+use swell_api::traffic::analysis::{AnalysisView, RoundView};
+use swell_records::{gate::Gate, rollout::Evidence};
+use swell_values::{digest::Digest, ids::RolloutId};
+use swell_wire::routing::traffic::{SeriesKey, SeriesPoint};
 
 /// Maximum number of bakes in one response.
 const ROUNDS_MAX: usize = 20;

@@ -21,7 +21,7 @@ use crate::{
     input::{At, Guards, Params},
     problem::Problem,
 };
-use swell_api::{build::BuildView, release::ImportQuery};
+use swell_api::build::{BuildView, release::ImportQuery};
 use swell_artifacts::{
     blocking_read::read_blocking,
     manifest::{Manifest, Origin},
@@ -30,18 +30,20 @@ use swell_artifacts::{
     store::{ContentStore, Stored, is_lost, stream_of},
     unpack::{self, Limits, UnpackError},
 };
-use swell_model::{
-    command::{BuildAction, StoredArtifact},
-    digest::Digest,
-    event::Subject,
-    ids::PipelineName,
+use swell_pipeline_file::{FILE_BYTES_MAX, PipelineFile};
+use swell_records::{
+    build::BuildAction,
     pipeline::Pipeline,
-    pipeline_file::{FILE_BYTES_MAX, PipelineFile},
-    release::Artifact,
+    release::{Artifact, StoredArtifact},
     tables::{ReadTables as _, key},
-    units::{ByteSize, Timestamp},
 };
 use swell_system::clock::unix_ms;
+use swell_values::{
+    digest::Digest,
+    ids::PipelineName,
+    subject::Subject,
+    units::{ByteSize, Timestamp},
+};
 
 /// Imports an artifact built elsewhere and makes a release of it. The body is the pipeline file
 /// followed by the archive: a tar compressed with Zstandard, as `swell artifact push` packs it.

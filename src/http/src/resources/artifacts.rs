@@ -17,20 +17,18 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::release::{ArtifactFilter, ArtifactView, Reader};
+use swell_api::build::release::{ArtifactFilter, ArtifactView, Reader};
 use swell_artifacts::{
     lanes::is_early,
     serve::{serve_content, serve_sized},
     store::Stored,
 };
-use swell_model::{
-    digest::Digest,
-    event::Subject,
-    principal::Role,
+use swell_records::{
     release::{Artifact, ArtifactByPipeline},
     tables::{Key, ReadTables, key},
-    token::{may_download, may_download_for},
 };
+use swell_rules::token::{may_download, may_download_for};
+use swell_values::{digest::Digest, principal::Role, subject::Subject};
 
 /// Number of hexadecimal digits of a digest.
 const DIGITS: usize = 64;

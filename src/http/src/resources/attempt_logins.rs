@@ -6,14 +6,14 @@ use futures::future::try_join_all;
 
 use super::attempts::{runner_of, stale};
 use crate::{app::App, auth::caller::Caller, input::At, problem::Problem};
-use swell_model::{
-    build::{
-        assignment::{AttemptKey, assigned_build},
-        secrets::logins_of,
-    },
-    interfaces::SecretSource as _,
+use swell_records::{
     pipeline::{OpenLogins, Pipeline},
     tables::{ReadTables as _, key},
+};
+use swell_rules::build::assignment::assigned_build;
+use swell_wire::{
+    build::{assignment::AttemptKey, secrets::logins_of},
+    interfaces::SecretSource as _,
 };
 
 /// Returns [`OpenLogins`] in MessagePack.

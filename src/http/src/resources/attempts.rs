@@ -23,21 +23,22 @@ use swell_artifacts::{
     manifest::{MANIFEST_BYTES_MAX, Manifest},
     store::{ByteStream, StoreError, UploadId, is_lost, read_small},
 };
-use swell_model::{
-    build::{
-        Build,
-        assignment::{Assignment, AttemptKey, assigned_build, assignments, may_fetch},
-        report::{AttemptReport, REPORT_BYTES_MAX, UploadKind},
-        test_results::FAILED_TESTS_BYTES_MAX,
-    },
-    command::StoredArtifact,
+use swell_records::{
+    build::{Build, test_results::FAILED_TESTS_BYTES_MAX},
+    rejection::Rejection,
+    release::{Artifact, StoredArtifact},
+    tables::{ReadTables as _, key},
+};
+use swell_rules::build::assignment::{assigned_build, assignments, may_fetch};
+use swell_values::{
     digest::Digest,
-    event::Subject,
     ids::{BuildId, RepositoryName, RunnerName},
     principal::{Principal, Role},
-    rejection::Rejection,
-    release::Artifact,
-    tables::{ReadTables as _, key},
+    subject::Subject,
+};
+use swell_wire::build::{
+    assignment::{Assignment, AttemptKey},
+    report::{AttemptReport, REPORT_BYTES_MAX, UploadKind},
 };
 
 /// Maximum size of a stored log, in bytes. It is twice the output that a runner keeps, to allow for

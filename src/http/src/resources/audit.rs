@@ -10,7 +10,8 @@ use crate::{
 };
 use swell_api::cluster::{ChainQuery, ChainView};
 use swell_artifacts::segments::events::Wanted;
-use swell_model::event::{EventSeq, follow_chain};
+use swell_records::event::follow_chain;
+use swell_values::event_seq::EventSeq;
 
 /// The most events that one request hashes.
 const EVENTS_MAX: usize = 2000;

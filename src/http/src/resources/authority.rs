@@ -13,7 +13,7 @@ use crate::{
     problem::Problem,
 };
 use swell_api::{cluster::AuthorityView, request::Why};
-use swell_model::identity::{Authority, IdentityAction};
+use swell_records::{authority::Authority, identity::IdentityAction};
 use swell_security::ServerIdentity;
 
 /// Interval at which a request checks whether the servers have a new CA. The request timeout limits

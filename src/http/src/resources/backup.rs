@@ -11,7 +11,7 @@ use hyper::{StatusCode, header::CONTENT_TYPE};
 use crate::{app::App, auth::caller::Caller, input::Body, problem::Problem};
 use swell_api::cluster::{BackupStatusView, NewBackup, SealKeyView};
 use swell_backup::{BackupError, Backups, Recipients};
-use swell_model::backup::BackupStatus;
+use swell_records::backup::BackupStatus;
 
 /// Shows when the cluster was last backed up.
 #[utoipa::path(

@@ -11,9 +11,9 @@ use hyper::{HeaderMap, Method, StatusCode};
 
 use super::artifacts::serve;
 use crate::{app::App, input::At, problem::Problem};
-use swell_api::release::BlobView;
+use swell_api::build::release::BlobView;
 use swell_artifacts::store::{StoreError, read_small, stream_of};
-use swell_model::digest::Digest;
+use swell_values::digest::Digest;
 
 /// The largest blob, in bytes.
 pub const BLOB_BYTES_MAX: usize = 64 << 10;

@@ -20,21 +20,22 @@ use swell_api::{
     request::Why,
 };
 use swell_artifacts::segments::records::Order;
-use swell_model::{
+use swell_raft::View;
+use swell_records::{
     archive::ArchiveKind,
-    build::{
-        Build, BuildByPipeline, BuildState, Cause, OpenBuild, Verification,
-        queue::expected_resources,
-    },
-    command::{BuildAction, Outcome},
-    event::Subject,
-    ids::{BuildId, PipelineName},
+    build::{Build, BuildAction, BuildByPipeline, BuildState, Cause, OpenBuild, Verification},
+    command::Outcome,
     pipeline::Pipeline,
     rejection::{RefusedStep, Rejection},
     tables::{ReadTables, Scan, key},
 };
-use swell_raft::View;
 use swell_repositories::FoundCommit;
+use swell_rules::build::queue::expected_resources;
+use swell_values::{
+    ids::{BuildId, PipelineName},
+    subject::Subject,
+};
+use swell_views::build::{brief_build, full_build};
 
 /// Lists builds, newest first, without their attempts. The list includes archived builds: an ended
 /// build is archived when its pipeline's history retention has passed. If few builds match a
@@ -74,10 +75,8 @@ pub async fn list(
     app.read(move |view| {
         let Part { items: builds, more_below: last } = part;
         let mut of_builds = waits.of_builds(view, &builds)?;
-        let items = builds
-            .iter()
-            .map(|build| BuildView::brief(build, of_builds.remove(&build.id)))
-            .collect();
+        let items =
+            builds.iter().map(|build| brief_build(build, of_builds.remove(&build.id))).collect();
         Ok(Json(Page {
             items,
             next: last.map(|last| BuildId(last).to_string()),
@@ -164,7 +163,7 @@ pub async fn live_or_archived(app: &App, id: BuildId) -> Result<Build, Problem> 
 /// The view of a build with its attempts and what it waits for.
 pub fn full(view: &View, waits: &Waits, build: Build) -> Result<BuildView, Problem> {
     let wait = waits.of_builds(view, std::slice::from_ref(&build))?.remove(&build.id);
-    Ok(BuildView::full(build, wait))
+    Ok(full_build(build, wait))
 }
 
 /// Requests a build of a commit. Returns the existing build if the commit has one for that ref,

@@ -22,18 +22,17 @@ use swell_artifacts::{
     cache::objects::{OBJECT_BYTES_MAX, header, objects_of, size_if_begins_with},
     store::{StoreError, read_small, stream_of},
 };
-use swell_model::{
+use swell_records::{
     build::{
         Build,
-        assignment::{AttemptKey, assigned_build},
-        cache::{CacheAction, CacheCall, Lookup, NewCache, Offer, offer::Scopes},
+        cache::{CacheAction, CacheCall, Lookup, NewCache, Offer},
     },
-    cluster::Cluster,
-    content::Level,
-    digest::Digest,
-    ids::BuildId,
+    cluster::{Cluster, Level},
     tables::{ReadTables as _, key},
 };
+use swell_rules::build::{assignment::assigned_build, cache::offer::Scopes};
+use swell_values::{digest::Digest, ids::BuildId};
+use swell_wire::build::assignment::AttemptKey;
 
 /// Maximum size of a request that does not upload an object, in bytes.
 const MESSAGE_BYTES_MAX: usize = 4096;

@@ -15,22 +15,20 @@ use crate::{
     reads::page::{self, Page},
 };
 use swell_api::{
-    certificate::{CertificateRequest, CertificateView},
+    access::certificate::{CertificateRequest, CertificateView},
     page::Listing,
 };
-use swell_model::{
+use swell_records::{
     certificate::{
         Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings,
         GENERATION_HEADER, HostCertificate, HostName,
     },
     cluster::Cluster,
-    digest::Digest,
-    event::Subject,
     rejection::Rejection,
     tables::{Key, ReadTables, Scan, key},
-    units::Timestamp,
 };
 use swell_system::clock::unix_ms;
+use swell_values::{digest::Digest, subject::Subject, units::Timestamp};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 

@@ -5,16 +5,16 @@ use axum::{Json, extract::State};
 use crate::{
     app::App, auth::caller::Caller, enforcement::authentication::token_of, problem::Problem,
 };
-use swell_api::{cluster::ClusterView, open::Open, token::WhoamiView};
-use swell_model::{
+use swell_api::{access::token::WhoamiView, cluster::ClusterView, open::Open};
+use swell_records::{
     build::Runner,
     cluster::Cluster,
     fleet::connected,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan},
     token::next_machine_expiry,
-    units::Timestamp,
 };
 use swell_system::clock::unix_ms;
+use swell_values::units::Timestamp;
 
 /// Shows the state of the cluster.
 #[utoipa::path(

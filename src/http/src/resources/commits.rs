@@ -11,15 +11,14 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
-use swell_api::release::{CommitQuery, CommitView, CommitsView};
-use swell_model::{
-    event::Subject,
-    ids::PipelineName,
+use swell_api::build::release::{CommitQuery, CommitView, CommitsView};
+use swell_records::{
     pipeline::{Pipeline, Source},
     repository::CommitId,
     tables::key,
 };
 use swell_repositories::{CommitFiles, CommitSummary, ResolveError};
+use swell_values::{ids::PipelineName, subject::Subject};
 
 /// Maximum number of commits that can be requested by id. The next constant limits those listed
 /// between two releases.

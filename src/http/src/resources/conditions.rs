@@ -3,7 +3,7 @@
 use axum::{Json, extract::State};
 
 use crate::{app::App, problem::Problem, reads::page::LIMIT_MAX};
-use swell_api::condition::ConditionsView;
+use swell_api::cluster::ConditionsView;
 
 /// Shows what is broken or needs a person, most severe first.
 #[utoipa::path(

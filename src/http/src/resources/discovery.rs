@@ -14,15 +14,18 @@ use crate::{
     input::Params,
     problem::Problem,
 };
-use swell_api::services::{DiscoveryFilter, ScrapeGroupView};
-use swell_model::{
-    event::Subject,
+use swell_api::fleet::services::{DiscoveryFilter, ScrapeGroupView};
+use swell_records::{
     fleet::{Environment, Target, lost_of, members, observation::InstanceObserved},
-    ids::{PortName, ReleaseId},
     pipeline::Pipeline,
     release::{Release, release_key},
-    rollout::{DeploymentByPipeline, instances::answering_on},
+    rollout::DeploymentByPipeline,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
+};
+use swell_rules::instances::answering_on;
+use swell_values::{
+    ids::{PortName, ReleaseId},
+    subject::Subject,
 };
 
 /// Maximum number of target reports that one request reads. It is enough for one pipeline on the
@@ -151,10 +154,9 @@ fn group(Target { info, .. }: &Target, instance: &InstanceObserved, port: u16) -
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_model::{
-        apply::testing::{FILE, World, name},
-        fleet::observation::{InstanceState, Progress, Report},
-    };
+    use swell_records::fleet::observation::{InstanceState, Progress, Report};
+    use swell_rules::testing::{FILE, World};
+    use swell_values::testing::name;
 
     #[test]
     fn answering_instances_are_listed_with_their_release_up_to_a_bound() {

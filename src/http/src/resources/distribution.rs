@@ -4,8 +4,10 @@ use axum::{Json, extract::State};
 
 use super::rollouts;
 use crate::{app::App, input::At, problem::Problem};
-use swell_api::distribution::{PeerPortsView, SpreadView};
-use swell_model::{distribution::Spread, ids::RolloutId};
+use swell_api::fleet::distribution::{PeerPortsView, SpreadView};
+use swell_values::ids::RolloutId;
+use swell_views::distribution::{peer_ports_view, spread_view};
+use swell_wire::distribution::Spread;
 
 /// Shows how many targets have the artifact of a rollout, and where its bytes came from.
 #[utoipa::path(
@@ -19,7 +21,7 @@ pub async fn spread(
 ) -> Result<Json<SpreadView>, Problem> {
     let rollout = rollouts::live_or_archived(&app, id).await?;
     let spread = app.sessions.spreads(Some(id)).await.remove(&id);
-    app.read(move |view| Ok(Json(SpreadView::of(view, &rollout, spread)?))).await
+    app.read(move |view| Ok(Json(spread_view(view, &rollout, spread)?))).await
 }
 
 /// Shows which peer ports the agents could not reach during the newest rollouts, and which peers
@@ -30,5 +32,5 @@ pub async fn spread(
 )]
 pub async fn ports(State(app): State<App>) -> Result<Json<PeerPortsView>, Problem> {
     let ports = Spread::of_ports(app.sessions.spreads(None).await.into_values());
-    app.read(move |view| Ok(Json(PeerPortsView::of(view, &ports)?))).await
+    app.read(move |view| Ok(Json(peer_ports_view(view, &ports)?))).await
 }

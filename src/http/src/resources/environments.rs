@@ -12,20 +12,25 @@ use crate::{
     reads::page::{self, Page},
 };
 use swell_api::{
-    fleet::{DeploymentView, EnvironmentView},
-    fleet_requests::{CreateEnvironment, DeploymentFilter, FreezeEnvironment},
+    fleet::{
+        DeploymentView, EnvironmentView,
+        requests::{CreateEnvironment, DeploymentFilter, FreezeEnvironment},
+        targets::NAMED_MAX,
+    },
     page::Listing,
-    targets::NAMED_MAX,
 };
-use swell_model::{
-    command::{EnvironmentAction, Outcome},
-    event::Subject,
-    fleet::{Environment, PolicyLimits},
-    ids::{EnvironmentName, IdError, PipelineName, ReleaseId},
+use swell_raft::View;
+use swell_records::{
+    command::Outcome,
+    fleet::{Environment, EnvironmentAction, PolicyLimits},
     rollout::{Deployment, DeploymentByPipeline, deployment_key},
     tables::{Key, ReadTables, key},
 };
-use swell_raft::View;
+use swell_values::{
+    ids::{EnvironmentName, IdError, PipelineName, ReleaseId},
+    subject::Subject,
+};
+use swell_views::fleet::{deployment_views, environment_view};
 
 /// Lists environments by name, with the number of their targets.
 #[utoipa::path(
@@ -43,7 +48,7 @@ pub async fn list(
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let (environments, last) = page::collect::<_, Environment>(view, scan, limit, |_| true)?;
         let items: Result<_, _> =
-            environments.into_iter().map(|kept| EnvironmentView::new(view, kept, 0)).collect();
+            environments.into_iter().map(|kept| environment_view(view, kept, 0)).collect();
         Ok(Json(Page {
             items: items?,
             next: last.map(|last| last.name.to_string()),
@@ -89,7 +94,7 @@ fn shown(
     let environment: Environment =
         existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
     let revision = environment.revision;
-    Ok(Answer::read(view, EnvironmentView::new(view, environment, named_max)?, Some(revision)))
+    Ok(Answer::read(view, environment_view(view, environment, named_max)?, Some(revision)))
 }
 
 /// Lists the deployments of an environment, by pipeline: health, stable release, open rollout,
@@ -113,7 +118,7 @@ pub async fn deployments(
         let scan =
             page::scan(key(name.as_str()), after.map(|pipeline| deployment_key(&name, &pipeline)));
         let (deployments, last) = page::collect::<_, Deployment>(view, scan, limit, |_| true)?;
-        let items = DeploymentView::all(view, deployments, &recent)?;
+        let items = deployment_views(view, deployments, &recent)?;
         Ok(Json(Page {
             items,
             next: last.map(|last| last.pipeline.to_string()),
@@ -171,7 +176,7 @@ pub async fn all_deployments(
 
         let next = last.map(|(environment, pipeline)| format!("{environment}/{pipeline}"));
         Ok(Json(Page {
-            items: DeploymentView::all(view, deployments, &recent)?,
+            items: deployment_views(view, deployments, &recent)?,
             next,
             as_of: view.applied(),
         }))

@@ -39,12 +39,13 @@ use swell_api::{
     problem::ProblemView,
 };
 use swell_artifacts::segments::events::NewestEvents;
-use swell_model::{
-    archive::ArchiveKind,
-    event::{EventSeq, Subject},
+use swell_projections::event_tail::EncodedEvent;
+use swell_records::archive::ArchiveKind;
+use swell_values::{
+    event_seq::EventSeq,
+    subject::Subject,
     units::{Millis, Timestamp},
 };
-use swell_projections::event_tail::EncodedEvent;
 
 /// Maximum number of events that are shown with one build or rollout.
 const ABOUT_MAX: usize = 200;
@@ -253,14 +254,12 @@ pub async fn about(
 mod tests {
     use super::*;
     use crate::streams::shared_event_tail::encode;
-    use swell_model::{
-        apply::testing::{World, request},
-        event::Event,
-    };
+    use swell_records::event::Event;
+    use swell_rules::testing::{FILE, World, request};
 
     #[test]
     fn streams_share_the_frame_of_an_event() {
-        let mut world = World::with_fleet(1, swell_model::apply::testing::FILE).0;
+        let mut world = World::with_fleet(1, FILE).0;
         let event = world.ok(request(1)).events.remove(0);
         let encoded = EncodedEvent { encoded: encode(&event).into(), event: Arc::new(event) };
         let frame = sse_frame(StreamItem::Event(encoded.clone()));

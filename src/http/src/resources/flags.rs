@@ -9,14 +9,16 @@ use crate::{
     input::{At, Body, Guards, Params},
     problem::Problem,
 };
-use swell_api::protection::{ChangeFlag, FlagFilter, FlagOperation, FlagView, FlagsView};
-use swell_model::{
-    event::Subject,
+use swell_api::access::protection::{ChangeFlag, FlagFilter, FlagOperation, FlagView, FlagsView};
+use swell_records::{
     flag::{FlagAction, FlagEdit, FlagSet},
     fleet::Environment,
-    ids::{EnvironmentName, FlagName, PipelineName},
     pipeline::Pipeline,
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
+};
+use swell_values::{
+    ids::{EnvironmentName, FlagName, PipelineName},
+    subject::Subject,
 };
 
 /// Lists the feature flags of a pipeline.

@@ -10,8 +10,9 @@ use crate::{
     input::Params,
     problem::Problem,
 };
-use swell_api::map::{FleetLayoutView, FleetMapView, MapQuery};
-use swell_model::{event::Subject, pipeline::Pipeline, tables::key};
+use swell_api::fleet::map::{FleetLayoutView, FleetMapView, MapQuery};
+use swell_records::{pipeline::Pipeline, tables::key};
+use swell_values::subject::Subject;
 
 /// Shows the zone of every target. Fetch the layout again when `layout` in the fleet map differs
 /// from the `tag` returned here.

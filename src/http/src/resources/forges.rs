@@ -10,15 +10,15 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::{forge::ForgeView, page::Listing};
-use swell_model::{
-    apply,
-    ids::ForgeName,
-    interfaces::SecretSource as _,
+use swell_api::{page::Listing, pipeline::forge::ForgeView};
+use swell_records::{
     secret::Purpose,
     tables::{Key, key},
     trigger::{Forge, TriggerAction},
 };
+use swell_rules::apply;
+use swell_values::ids::ForgeName;
+use swell_wire::interfaces::SecretSource as _;
 
 /// Lists forges by name.
 #[utoipa::path(

@@ -11,13 +11,12 @@ use crate::{
     reads::page::{self, Page},
 };
 use swell_api::{fleet::GatewayView, page::Listing};
-use swell_model::{
-    command::FleetAction,
-    event::Subject,
-    fleet::RegisteredGateway,
+use swell_records::{
+    fleet::{FleetAction, RegisteredGateway},
     rejection::Rejection,
     tables::{Key, ReadTables as _, Scan, key},
 };
+use swell_values::subject::Subject;
 
 /// Lists the gateways. A lost one stays listed until it returns or is removed.
 #[utoipa::path(

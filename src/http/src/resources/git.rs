@@ -10,8 +10,11 @@ use hyper::StatusCode;
 
 use super::attempts;
 use crate::{app::App, auth::caller::Caller, input::At, problem::Problem};
-use swell_model::{ids::RepositoryName, principal::Role};
 use swell_repositories::Access;
+use swell_values::{
+    ids::{IdError, RepositoryName},
+    principal::Role,
+};
 
 /// Serves fetches and pushes. `shop` and `shop.git` are the same repository.
 pub async fn serve(
@@ -30,11 +33,10 @@ pub async fn serve(
         ));
     };
 
-    let name: RepositoryName = name.strip_suffix(".git").unwrap_or(&name).parse().map_err(
-        |error: swell_model::ids::IdError| {
+    let name: RepositoryName =
+        name.strip_suffix(".git").unwrap_or(&name).parse().map_err(|error: IdError| {
             Problem::invalid(error.to_string(), "check the name in the repository's address")
-        },
-    )?;
+        })?;
     if caller.role == Role::Runner {
         attempts::check_fetch(&app, &caller, name.clone()).await?;
     }

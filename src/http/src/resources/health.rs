@@ -6,10 +6,8 @@ use hyper::{StatusCode, header::CONTENT_TYPE};
 use crate::{app::App, input::Params, problem::Problem, scrape};
 use swell_api::cluster::{CheckView, ReadyQuery, ReadyView};
 use swell_artifacts::store::{Level, Usage};
-use swell_model::{
-    server::{ServerState, Servers},
-    units::ByteSize,
-};
+use swell_records::server::{ServerState, Servers};
+use swell_values::units::ByteSize;
 
 /// Responds as long as the process is alive.
 #[utoipa::path(get, path = "/livez", operation_id = "getLiveness", tag = "health", responses((status = OK, body = String)))]

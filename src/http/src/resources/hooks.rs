@@ -29,22 +29,24 @@ use crate::{
     limits::request_classes::RequestClass,
     problem::Problem,
 };
-use swell_api::forge::DeliveryView;
-use swell_model::{
-    ids::PipelineName,
-    interfaces::{Proposal, ProposeError, SecretSource as _},
-    principal::{Origin, Principal},
-    secret::{SecretError, SecretValue},
+use swell_api::pipeline::forge::DeliveryView;
+use swell_records::{
     token::Denial,
-    trigger::{
-        Provider, TriggerAction,
-        delivery::{self, Delivery, ForgeEvent},
-        hook::{Hook, Reach, concerned, secrets_of},
-    },
-    units::Timestamp,
+    trigger::{ForgeEvent, Provider, TriggerAction},
+};
+use swell_rules::trigger::{
+    delivery::{self, Delivery},
+    hook::{Hook, Reach, concerned, secrets_of},
 };
 use swell_security::hook_signatures::verify;
 use swell_system::clock::unix_ms;
+use swell_values::{
+    ids::PipelineName,
+    principal::{Origin, Principal},
+    secret::SecretValue,
+    units::Timestamp,
+};
+use swell_wire::interfaces::{Proposal, ProposeError, SecretError, SecretSource as _};
 
 /// Maximum size of a body, which is GitHub's limit.
 const BODY_BYTES_MAX: usize = 25 << 20;

@@ -18,21 +18,24 @@ use crate::{
     reads::page::{self, Page},
 };
 use swell_api::{
+    build::release::{ImageQuery, ImageView},
     page::Listing,
-    release::{ImageQuery, ImageView},
 };
 use swell_artifacts::image::{self as transfer, ImageError};
-use swell_model::{
-    build::assignment::{AttemptKey, assigned_build},
-    digest::Digest,
-    event::Subject,
-    ids::BuildId,
-    image::{Image, ImageAction, ImageName, StoredImage, architecture, find, find_stored},
-    interfaces::SecretSource as _,
+use swell_records::{
+    image::{ImageAction, StoredImage, find, find_stored},
     rejection::Rejection,
     secret::Purpose,
     tables::{Key, key},
 };
+use swell_rules::build::assignment::assigned_build;
+use swell_values::{
+    digest::Digest,
+    ids::BuildId,
+    image::{Image, ImageName, architecture},
+    subject::Subject,
+};
+use swell_wire::{build::assignment::AttemptKey, interfaces::SecretSource as _};
 
 fn requested_architecture(query: &ImageQuery) -> &str {
     architecture(query.architecture.as_deref().unwrap_or(std::env::consts::ARCH))

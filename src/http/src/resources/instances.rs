@@ -3,16 +3,16 @@
 
 use super::lifecycle::{Change, Impact};
 use crate::input::{At, Body};
-use swell_api::{
-    fleet_requests::RelabelTarget,
+use swell_api::fleet::{
     lifecycle::{DryRun, ImpactView},
+    requests::RelabelTarget,
     services::{MoveInstance, ScaleServices},
 };
-use swell_model::{
-    command::FleetAction,
-    ids::{DeploymentId, EnvironmentName, TargetName},
+use swell_records::{
+    fleet::FleetAction,
     placement::{DataMove, PlacementAction},
 };
+use swell_values::ids::{DeploymentId, EnvironmentName, TargetName};
 
 /// Changes the number of instances of services, without a release or a bake. A number holds until
 /// the number in the pipeline file changes.

@@ -17,21 +17,25 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::token::{NewJoinToken, TokenView};
-use swell_model::{
+use swell_api::access::token::{NewJoinToken, TokenView};
+use swell_records::{
     cluster::Cluster,
-    identity::{
-        Applicant, Claims, Credentials, IdentityAction, IdentityRejection, JoinAnswer, join::Join,
-    },
-    ids::TokenId,
-    interfaces::{Proposal, ProposeError},
-    principal::{Principal, Role},
+    identity::{Applicant, Claims, IdentityAction, IdentityRejection},
     rejection::{Rejection, RuleError},
     server::Servers,
     token::{Denial, JoinTerms},
+};
+use swell_rules::identity::join::Join;
+use swell_security::{JoinToken, certificate::PublicKey, tokens};
+use swell_values::{
+    ids::TokenId,
+    principal::{Principal, Role},
     units::Millis,
 };
-use swell_security::{JoinToken, certificate::PublicKey, tokens};
+use swell_wire::{
+    identity::{Credentials, JoinAnswer},
+    interfaces::{Proposal, ProposeError},
+};
 
 const DEFAULT_LIFETIME: Millis = Millis::from_secs(3600);
 

@@ -16,22 +16,30 @@ use crate::{
     problem::Problem,
 };
 use swell_api::{
-    fleet_requests::{DrainTarget, EditEnvironment, Undeploy},
-    lifecycle::{DryRun, ImpactView, LeftoverKind, LeftoversView, Rename},
+    fleet::{
+        lifecycle::{DryRun, ImpactView, LeftoverKind, LeftoversView, Rename},
+        requests::{DrainTarget, EditEnvironment, Undeploy},
+        targets::{NAMED_MAX, TargetSet},
+    },
     pipeline::{EditPipeline, EditRepository},
-    targets::{NAMED_MAX, TargetSet},
 };
-use swell_model::{
+use swell_records::{
+    command::Action,
+    fleet::{EnvironmentAction, EnvironmentEdit, FleetAction},
+    pipeline::{PipelineAction, PipelineEdit, SourceAccessEdit},
+    repository::RepositoryAction,
+};
+use swell_rules::{
     apply,
-    command::{Action, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction},
-    event::Subject,
-    fleet::EnvironmentEdit,
-    ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},
     lifecycle::{Leftovers, consequences},
-    pipeline::{PipelineEdit, SourceAccessEdit},
-    placement,
-    principal::Role,
+    pipeline::access_apply::check_access_edit,
 };
+use swell_values::{
+    ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},
+    principal::Role,
+    subject::Subject,
+};
+use swell_views::targets::target_set;
 
 pub(super) type Impact = Result<Answer<ImpactView>, Problem>;
 
@@ -192,7 +200,7 @@ pub async fn edit_pipeline(
         ));
     }
 
-    access.check()?;
+    check_access_edit(&access)?;
     let scheduling = scheduling.unwrap_or_default();
     if scheduling.needs_admin() && change.caller.0.role != Role::Admin {
         return Err(forbidden(
@@ -338,8 +346,8 @@ pub async fn leftovers(
     app.read(move |view| {
         let Leftovers { stopping, unreachable, is_cleaning_up: cleaning_up } =
             Leftovers::of(view, &subject)?;
-        let stopping = TargetSet::of(view, &stopping, NAMED_MAX)?;
-        let unreachable = TargetSet::of(view, &unreachable, NAMED_MAX)?;
+        let stopping = target_set(view, &stopping, NAMED_MAX)?;
+        let unreachable = target_set(view, &unreachable, NAMED_MAX)?;
         Ok(Json(LeftoversView { stopping, unreachable, cleaning_up }))
     })
     .await

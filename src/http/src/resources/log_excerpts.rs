@@ -17,11 +17,11 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
-use swell_api::log::{ExcerptLineView, ExcerptQuery, ExcerptView};
-use swell_model::{
-    build::excerpt::{CONTEXT_LINES_MAX, Excerpt, ExcerptLine, LineFilter, SEARCH_CHARS_MAX},
-    ids::BuildId,
-    interfaces::LogChunk,
+use swell_api::build::log::{ExcerptLineView, ExcerptQuery, ExcerptView};
+use swell_values::ids::BuildId;
+use swell_wire::build::{
+    excerpt::{CONTEXT_LINES_MAX, Excerpt, ExcerptLine, LineFilter, SEARCH_CHARS_MAX},
+    messages::LogChunk,
 };
 
 /// Timeout for reading one log. It is shorter than a client's timeout.

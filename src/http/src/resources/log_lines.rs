@@ -13,9 +13,9 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
-use swell_api::log::{LinesQuery, LogLinesView, NumberedLineView};
+use swell_api::build::log::{LinesQuery, LogLinesView, NumberedLineView};
 use swell_artifacts::log::{LogLines, read_lines};
-use swell_model::{event::cut, ids::BuildId};
+use swell_values::{ids::BuildId, text::cut};
 
 const COUNT_DEFAULT: usize = 200;
 const COUNT_MAX: usize = 1000;

@@ -21,15 +21,15 @@ use crate::{
     input::{At, Params},
     problem::Problem,
 };
-use swell_api::log::{LogLine, LogQuery};
+use swell_api::build::log::{LogLine, LogQuery};
 use swell_artifacts::{
     log::{LogError, line_count, read_log, without_lines},
     store::StoreError,
 };
-use swell_model::{
-    build::Attempt, digest::Digest, ids::BuildId, interfaces::LogChunk, service_logs::LOG_TAIL_MAX,
-};
+use swell_records::build::Attempt;
 use swell_system::clock::unix_ms;
+use swell_values::{digest::Digest, ids::BuildId};
+use swell_wire::{build::messages::LogChunk, service_logs::LOG_TAIL_MAX};
 
 /// Without `follow`, the log of a running attempt ends after this long without output.
 const SILENCE_MAX: Duration = Duration::from_millis(500);

@@ -12,19 +12,20 @@ use crate::{
     input::{At, Body, Guards, Params},
     problem::Problem,
 };
-use swell_api::members::{
+use swell_api::cluster::members::{
     FeatureLevel, MemberContentView, MembersView, ServerRemovalQuery, ServerRemovalView,
     TransferRequest, TransferView,
 };
 use swell_artifacts::store::ServerUsage;
 use swell_backup::count_missing_objects;
-use swell_model::{
-    apply::dry_run,
-    event::{DataKey, EventSeq, Subject},
-    ids::ServerName,
+use swell_records::{
+    event::DataKey,
     rejection::Rejection,
-    server::{ServerAction, ServerRejection, Servers, majority::successor},
+    server::{ServerAction, ServerRejection, Servers},
 };
+use swell_rules::{apply::dry_run, server::majority::successor};
+use swell_values::{event_seq::EventSeq, ids::ServerName, subject::Subject};
+use swell_views::members::members_view;
 
 /// Maximum time that a request waits for a removal to complete.
 const REMOVED_WITHIN: Duration = Duration::from_secs(10);
@@ -49,7 +50,7 @@ pub async fn list(State(app): State<App>) -> Result<Json<MembersView>, Problem> 
             )
         });
     let content = content.collect();
-    Ok(Json(MembersView::of(&app.node.survey().await?, content)))
+    Ok(Json(members_view(&app.node.survey().await?, content)))
 }
 
 /// Permanently removes a server, whether or not it is running. Its process exits when it learns of

@@ -8,21 +8,26 @@ use super::rollouts;
 use crate::{app::App, input::Params, problem::Problem, reads::page};
 use swell_api::{
     build::BuildView,
+    cluster::overview::{OverviewPipelineView, OverviewQuery, OverviewView},
     fleet::{DeploymentView, EnvironmentView},
-    overview::{OverviewPipelineView, OverviewQuery, OverviewView},
     rollout::RolloutView,
 };
-use swell_model::{
+use swell_raft::View;
+use swell_records::{
     build::{Build, BuildByPipeline, OpenBuild},
     cluster::Cluster,
     fleet::{Environment, connected},
-    ids::PipelineName,
+    gate::Gate,
     pipeline::Pipeline,
-    rollout::{Gate, OpenRollout, Rollout, RolloutHead, deployments_of},
-    routing::traffic::RecentTotals,
+    rollout::{OpenRollout, Rollout, RolloutHead, deployments_of},
     tables::{Key, ReadTables, Scan, key},
 };
-use swell_raft::View;
+use swell_values::ids::PipelineName;
+use swell_views::{
+    build::brief_build,
+    fleet::{deployment_view, environment_view},
+};
+use swell_wire::routing::traffic::RecentTotals;
 
 /// Maximum number of items in each list of work in progress, and in the list of conditions.
 const LISTED_MAX: usize = 50;
@@ -103,7 +108,7 @@ fn read(
             view.scan(&Scan::prefix(key(name.as_str())).backwards(), 1)?;
         let mut deployments = Vec::new();
         for deployment in deployments_of(view, &name)? {
-            let mut shown = DeploymentView::new(view, deployment, &connected, recent)?;
+            let mut shown = deployment_view(view, deployment, &connected, recent)?;
             shown.history.truncate(1);
             deployments.push(shown);
         }
@@ -119,7 +124,7 @@ fn read(
         build_count: open_builds.len(),
         builds: builds(app, view, open_builds.into_iter().rev().take(LISTED_MAX))?,
         environments: environments
-            .map(|environment| EnvironmentView::new(view, environment, 0))
+            .map(|environment| environment_view(view, environment, 0))
             .collect::<Result<_, _>>()?,
         pipeline_count: all
             .names
@@ -176,5 +181,5 @@ fn builds(
         .filter_map(|number| view.get(&key(number)).transpose())
         .collect::<Result<_, _>>()?;
     let mut waits = app.waits.of_builds(view, &builds)?;
-    Ok(builds.iter().map(|build| BuildView::brief(build, waits.remove(&build.id))).collect())
+    Ok(builds.iter().map(|build| brief_build(build, waits.remove(&build.id))).collect())
 }

@@ -12,16 +12,14 @@ use crate::{
 use swell_api::{
     page::Listing,
     pipeline::{CreatePipeline, PipelineView},
-    skipped_push::skipped_pushes,
 };
-use swell_model::{
-    actor_failure::{ActorFailure, actor_failure_key},
-    command::PipelineAction,
-    event::Subject,
-    ids::PipelineName,
-    pipeline::{Pipeline, Retention},
+use swell_records::{
+    cluster::actor_failure::{ActorFailure, actor_failure_key},
+    pipeline::{Pipeline, PipelineAction, Retention},
     tables::{Key, ReadTables as _, key},
 };
+use swell_values::{ids::PipelineName, subject::Subject};
+use swell_views::skipped_push::skipped_pushes;
 
 /// Lists pipelines by name.
 #[utoipa::path(

@@ -11,15 +11,19 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::placement::{PlacementQuery, PlacementView};
-use swell_model::{
-    event::Subject,
-    ids::{EnvironmentName, PipelineName, RolloutId},
+use swell_api::fleet::placement::{PlacementQuery, PlacementView};
+use swell_records::{
     pipeline::Pipeline,
-    rollout::{Rollout, deployments_of, placement::placement_at},
+    rollout::{Rollout, deployments_of},
     tables::{Key, key},
+};
+use swell_rules::rollout::placement::placement_at;
+use swell_values::{
+    ids::{EnvironmentName, PipelineName, RolloutId},
+    subject::Subject,
     units::Timestamp,
 };
+use swell_views::placement::placement_view;
 
 /// Sizes of the successive reads of one pipeline's rollouts. Most queries are about the last few
 /// days, which the small first read covers.
@@ -91,7 +95,7 @@ async fn of_pipeline(
         let present = deployments.iter().find(|deployment| deployment.environment == *environment);
         let placement =
             placement_at(rollouts, present.and_then(|deployment| deployment.stable.as_ref()), at)?;
-        Some(PlacementView::new(&pipeline, environment, placement))
+        Some(placement_view(&pipeline, environment, placement))
     };
     Ok(by_environment.iter().filter_map(placement).collect())
 }

@@ -6,13 +6,15 @@ use axum::{Json, extract::State};
 
 use super::{commits, releases, rollbacks};
 use crate::{app::App, input::Body, problem::Problem};
-use swell_api::{plan::PlanView, rollout_requests::CreatePlan};
-use swell_model::{
+use swell_api::rollout::{plan::PlanView, requests::CreatePlan};
+use swell_records::{
     pipeline::{Pipeline, Source},
-    rollout::{Purpose, planning::planned},
-    routing::traffic::RecentTotals,
+    rollout::Purpose,
     tables::{ReadTables as _, key},
 };
+use swell_rules::rollout::planning::planned;
+use swell_views::plan::plan_view;
+use swell_wire::routing::traffic::RecentTotals;
 
 /// Timeout for reading the commit's subject. It is short, so that a slow repository cannot delay
 /// the plan of a rollback.
@@ -60,7 +62,7 @@ pub async fn create(
         let release = releases::of(view, &release)?;
         let pipeline: Option<Pipeline> = view.get(&key(pipeline.as_str()))?;
         Ok((
-            PlanView::new(view, &planned, &environment, &release, purpose, &recent)?,
+            plan_view(view, &planned, &environment, &release, purpose, &recent)?,
             pipeline,
             release.commit,
         ))

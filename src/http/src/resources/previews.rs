@@ -6,11 +6,9 @@ use hyper::{StatusCode, header::CACHE_CONTROL};
 
 use super::rollouts;
 use crate::{app::App, input::At, problem::Problem};
-use swell_api::{judgment::unjudged_because, traffic::PreviewView};
-use swell_model::{
-    ids::RolloutId,
-    rollout::{PREVIEW_HEADER, RolloutHead, RolloutState, Split},
-};
+use swell_api::traffic::{PreviewView, judgment::unjudged_because};
+use swell_records::rollout::{PREVIEW_HEADER, RolloutHead, RolloutState, Split};
+use swell_values::ids::RolloutId;
 
 /// Shows the header with which testers reach the new release through a gateway. The judge does not
 /// count their requests.

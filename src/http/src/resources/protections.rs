@@ -11,17 +11,17 @@ use crate::{
     problem::Problem,
 };
 use swell_api::{
+    access::protection::{AddWindow, ProtectionView},
     fleet::EnvironmentView,
-    protection::{AddWindow, ProtectionView},
     request::Why,
     rollout::RolloutView,
 };
-use swell_model::{
+use swell_records::protection::{FreezeWindow, Period, Promotion, Protection, ProtectionAction};
+use swell_system::cron::window_at;
+use swell_values::{
     ids::{EnvironmentName, PipelineName, RolloutId},
-    protection::{FreezeWindow, Period, Promotion, Protection, ProtectionAction},
     units::{Millis, Timestamp},
 };
-use swell_system::cron::window_at;
 
 /// Replaces an environment's requirements for releases. An empty object removes its protection.
 #[utoipa::path(

@@ -16,16 +16,14 @@ use swell_artifacts::{
     manifest::Manifest,
     store::{read_small, stream_of},
 };
-use swell_model::{
+use swell_records::{
     build::{Build, provenance::Provenance},
-    digest::Digest,
-    event::Subject,
-    ids::ReleaseId,
     pipeline::Pipeline,
     tables::key,
 };
 use swell_security::provenance::{ENVELOPE_BYTES_MAX, SigningKey};
 use swell_system::clock::unix_ms;
+use swell_values::{digest::Digest, ids::ReleaseId, subject::Subject};
 
 /// Shows the public key that verifies provenance.
 #[utoipa::path(

@@ -12,18 +12,18 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::{
-    rollout::{RolloutView, RotationView},
-    rollout_requests::{CreateReconfiguration, CreateRotation},
-};
-use swell_model::{
-    command::{EnvironmentAction, RolloutAction},
-    event::Subject,
-    pipeline::Pipeline,
-    rollout::{DeployOptions, Deployment, Rollout, deployment_key},
-    tables::{ReadTables as _, key},
+use swell_api::rollout::{
+    RolloutView, RotationView,
+    requests::{CreateReconfiguration, CreateRotation},
 };
 use swell_raft::View;
+use swell_records::{
+    fleet::EnvironmentAction,
+    pipeline::Pipeline,
+    rollout::{DeployOptions, Deployment, Rollout, RolloutAction, deployment_key},
+    tables::{ReadTables as _, key},
+};
+use swell_values::subject::Subject;
 
 /// Makes a new release from the artifact that an environment runs and the changed run-time
 /// settings, and starts its rollout. The release keeps the secret versions that are running.

@@ -10,20 +10,23 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::release::{ReleaseFilter, ReleaseView};
+use swell_api::build::release::{ReleaseFilter, ReleaseView};
 use swell_artifacts::segments::records::Order;
-use swell_model::{
+use swell_pipeline_file::{PipelineFile, render_all};
+use swell_raft::View;
+use swell_records::{
     archive::ArchiveKind,
-    event::Subject,
-    ids::{PipelineName, ReleaseId},
     pipeline::Pipeline,
-    pipeline_file::{PipelineFile, render_all},
     rejection::Rejection,
-    release::{Release, default::default_release, release_key},
+    release::{Release, release_key},
     tables::{Key, ReadTables, Scan, key},
 };
-use swell_raft::View;
+use swell_rules::release::default::default_release;
 use swell_system::cron::schedule_mistake;
+use swell_values::{
+    ids::{PipelineName, ReleaseId},
+    subject::Subject,
+};
 
 /// Lists releases, newest first within each pipeline, without their pipeline files. The list
 /// includes archived releases.

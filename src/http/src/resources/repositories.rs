@@ -13,13 +13,11 @@ use swell_api::{
     page::Listing,
     pipeline::{BranchPattern, CreateRepository, RepositoryView},
 };
-use swell_model::{
-    command::RepositoryAction,
-    event::Subject,
-    ids::RepositoryName,
-    repository::{Ref, Repository},
+use swell_records::{
+    repository::{Ref, Repository, RepositoryAction},
     tables::{Key, ReadTables, Scan, key},
 };
+use swell_values::{ids::RepositoryName, subject::Subject};
 
 /// Maximum number of refs that are shown with a repository.
 const REFS_SHOWN_MAX: usize = 1000;

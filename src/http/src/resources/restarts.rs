@@ -9,8 +9,9 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::{fleet::DeploymentView, rollout_requests::CreateRestart};
-use swell_model::{command::EnvironmentAction, fleet::connected};
+use swell_api::{fleet::DeploymentView, rollout::requests::CreateRestart};
+use swell_records::fleet::{EnvironmentAction, connected};
+use swell_views::fleet::deployment_view;
 
 /// Starts replacing a pipeline's instances with new ones, in batches of `max_unavailable`. The
 /// deployment's `restart` field shows the progress.
@@ -36,12 +37,8 @@ pub async fn create(
 
     app.read(move |view| {
         let deployment = chosen_deployment(view, &chosen.pipeline, Some(chosen.environment))?;
-        Ok(Answer::read(
-            view,
-            DeploymentView::new(view, deployment, &connected(view)?, &recent)?,
-            None,
-        )
-        .after(&outcome))
+        Ok(Answer::read(view, deployment_view(view, deployment, &connected(view)?, &recent)?, None)
+            .after(&outcome))
     })
     .await
 }

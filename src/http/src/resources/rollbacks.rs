@@ -11,18 +11,21 @@ use crate::{
     input::{Body, Guards},
     problem::Problem,
 };
-use swell_api::{rollout::RolloutView, rollout_requests::CreateRollback};
-use swell_model::{
-    command::RolloutAction,
-    event::Subject,
-    ids::{EnvironmentName, PipelineName, ReleaseId},
+use swell_api::rollout::{RolloutView, requests::CreateRollback};
+use swell_raft::View;
+use swell_records::{
     pipeline::Pipeline,
     rejection::Rejection,
-    restore::check_attached,
-    rollout::{Deployment, DeploymentByPipeline, Purpose, default_goal, deployment_key},
+    rollout::{
+        Deployment, DeploymentByPipeline, Purpose, RolloutAction, default_goal, deployment_key,
+    },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
-use swell_raft::View;
+use swell_rules::detachment::check_attached;
+use swell_values::{
+    ids::{EnvironmentName, PipelineName, ReleaseId},
+    subject::Subject,
+};
 
 /// Starts a rollback to an earlier release, or returns the rollback that is already in progress. A
 /// rollback skips bakes, ignores freezes, and replaces a running deploy.

@@ -19,28 +19,39 @@ use crate::{
 };
 use swell_api::{
     request::Why,
-    rollout::RolloutView,
-    rollout_requests::{CreateRollout, Promote, RolloutFilter},
+    rollout::{
+        RolloutView,
+        requests::{CreateRollout, Promote, RolloutFilter},
+    },
 };
 use swell_artifacts::segments::records::Order;
-use swell_model::{
+use swell_raft::View;
+use swell_records::{
     archive::ArchiveKind,
-    command::{Action, Outcome, RolloutAction},
-    digest::Digest,
-    event::Subject,
+    command::{Action, Outcome},
     fleet::Environment,
-    ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     rejection::Rejection,
-    restore::{Consent, check_attached},
+    restore::Consent,
     rollout::{
-        DeployOptions, Deployment, OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead,
-        RolloutState, TrafficEvidence, checks, deployment_key,
-        planning::{check_plannable, planned},
+        DeployOptions, Deployment, OpenRollout, Purpose, Rollout, RolloutAction, RolloutByPipeline,
+        RolloutHead, RolloutState, TrafficEvidence, deployment_key,
     },
-    routing::traffic::TrialKey,
     tables::{ReadTables, Scan, TablesError, key},
 };
-use swell_raft::View;
+use swell_rules::{
+    detachment::check_attached,
+    rollout::{
+        checks,
+        planning::{check_plannable, planned},
+    },
+};
+use swell_values::{
+    digest::Digest,
+    ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
+    subject::Subject,
+};
+use swell_views::rollout::full_rollout;
+use swell_wire::routing::traffic::TrialKey;
 
 /// Lists rollouts, newest first, without their waves and failures. The list includes archived
 /// rollouts. If few rollouts match a filter, a page may be short and still have a cursor.
@@ -277,7 +288,7 @@ pub fn full(
     rollout: &Rollout,
     measured: Option<&TrafficEvidence>,
 ) -> Result<RolloutView, Problem> {
-    let mut shown = RolloutView::full(view, rollout, waits.of_rollout(view, rollout)?)?;
+    let mut shown = full_rollout(view, rollout, waits.of_rollout(view, rollout)?)?;
     shown.add_figures(rollout, measured);
     Ok(shown)
 }

@@ -12,16 +12,18 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::{fleet::RunnerView, fleet_requests::EditRunner, page::Listing};
-use swell_model::{
+use swell_api::{
+    fleet::{RunnerView, requests::EditRunner},
+    page::Listing,
+};
+use swell_raft::View;
+use swell_records::{
     build::{LiveAttempt, Runner},
-    command::FleetAction,
-    event::Subject,
-    ids::RunnerName,
+    fleet::FleetAction,
     rejection::Rejection,
     tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
-use swell_raft::View;
+use swell_values::{ids::RunnerName, subject::Subject};
 
 /// Lists runners by name, with the builds that run there.
 #[utoipa::path(

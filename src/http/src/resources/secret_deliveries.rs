@@ -10,15 +10,16 @@ use crate::{
     app::App, auth::caller::Caller, enforcement::authentication::token_of, input::At,
     problem::Problem,
 };
-use swell_model::{
-    build::assignment::{AttemptKey, assigned_build},
-    event::Subject,
-    ids::{EnvironmentName, ReleaseId, SecretName},
-    secret::{
-        AttemptSecrets, SecretValue,
-        access::{self, Granted},
-    },
+use swell_rules::{
+    build::assignment::assigned_build,
+    secret::access::{self, Granted},
 };
+use swell_values::{
+    ids::{EnvironmentName, ReleaseId, SecretName},
+    secret::{AttemptSecrets, SecretValue},
+    subject::Subject,
+};
+use swell_wire::build::assignment::AttemptKey;
 
 /// Maximum number of names in a request. It is more than the phases of a pipeline file can use.
 const NAMES_MAX: usize = 256;

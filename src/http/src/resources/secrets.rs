@@ -13,19 +13,23 @@ use crate::{
     reads::page::{self, Page},
 };
 use swell_api::{
-    page::Listing,
-    secret::{
+    access::secret::{
         RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretView, SetSecret,
     },
+    page::Listing,
 };
 use swell_integrations::vault::VaultError;
-use swell_model::{
-    ids::SecretName,
-    secret::{
-        NewVersion, Scope, Secret, SecretAction, SecretError, SecretValue, VALUE_BYTES_MAX, access,
-    },
+use swell_records::{
+    secret::{NewVersion, Scope, Secret, SecretAction},
     tables::{Key, key},
 };
+use swell_rules::secret::access;
+use swell_values::{
+    ids::SecretName,
+    secret::{SecretValue, VALUE_BYTES_MAX},
+};
+use swell_views::secret::secret_view;
+use swell_wire::interfaces::SecretError;
 
 /// Lists secrets by name, without their values.
 #[utoipa::path(
@@ -42,7 +46,7 @@ pub async fn list(
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let (secrets, last) =
             page::collect(view, scan, limit, |secret: &Secret| !secret.entries.is_empty())?;
-        let items = secrets.into_iter().map(|secret| SecretView::new(secret, None)).collect();
+        let items = secrets.into_iter().map(|secret| secret_view(secret, None)).collect();
         Ok(Json(Page {
             items,
             next: last.map(|last| last.name.to_string()),
@@ -69,7 +73,7 @@ async fn shown(app: &App, name: SecretName) -> Result<Answer<SecretView>, Proble
         let secret = access::existing(view, &name)?;
         let usages = access::usages(view, &secret)?;
         let revision = secret.revision;
-        Ok(Answer::read(view, SecretView::new(secret, Some(usages)), Some(revision)))
+        Ok(Answer::read(view, secret_view(secret, Some(usages)), Some(revision)))
     })
     .await
 }

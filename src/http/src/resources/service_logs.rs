@@ -23,22 +23,23 @@ use crate::{
     problem::Problem,
     streams::log_merge::MergedLog,
 };
-use swell_api::{
-    log::{ServiceLogEntry, ServiceLogQuery},
-    targets::name_of,
-};
-use swell_model::{
-    event::Subject,
+use swell_api::build::log::{ServiceLogEntry, ServiceLogQuery};
+use swell_raft::View;
+use swell_records::{
     fleet::{TargetByName, connected, is_member},
-    health::{DeploymentHealth, TargetHealth},
-    ids::{PipelineName, ServiceName},
+    health::TargetHealth,
     release::{Release, release_key},
     rollout::Deployment,
-    service_logs::{LOG_PAGE_BYTES, LOG_TAIL_MAX, LogPage, LogStart},
     tables::{ReadTables, key},
+};
+use swell_rules::health::DeploymentHealth;
+use swell_values::{
+    ids::{PipelineName, ServiceName},
+    subject::Subject,
     units::Millis,
 };
-use swell_raft::View;
+use swell_views::targets::name_of;
+use swell_wire::service_logs::{LOG_PAGE_BYTES, LOG_TAIL_MAX, LogPage, LogStart};
 
 /// Maximum number of targets whose output one request merges.
 const TARGETS_MAX: usize = 50;

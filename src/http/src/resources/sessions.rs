@@ -22,10 +22,10 @@ use crate::{
         session_socket::{Frame, ReceiveError, SessionSocket, SessionUpgrade},
     },
 };
-use swell_model::{
+use swell_wire::{
     interfaces::{Link, LinkClosed, Outgoing},
+    protocol::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX, SILENCE_MAX},
     routing::messages::GatewayToServer,
-    wire::{FRAME_BYTES_MAX, ROUTES_BYTES_MAX, SILENCE_MAX},
 };
 
 /// Timeout for closing a session.

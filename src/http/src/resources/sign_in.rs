@@ -25,20 +25,18 @@ use crate::{
     problem::Problem,
 };
 use swell_api::{
+    access::token::{BrowserSessionView, SignIn, SignInLinkView},
     open::Open,
-    token::{BrowserSessionView, SignIn, SignInLinkView},
 };
-use swell_model::{
+use swell_records::token::TokenAction;
+use swell_rules::token::proof::{Proof, Usage};
+use swell_security::tokens;
+use swell_values::{
     digest::Digest,
-    interfaces::Proposal,
     principal::{Principal, Role},
-    token::{
-        TokenAction,
-        proof::{Proof, Usage},
-    },
     units::{Millis, Timestamp},
 };
-use swell_security::tokens;
+use swell_wire::interfaces::Proposal;
 
 /// Lifetime of a sign-in link. It is far shorter than the time for which state remembers that a
 /// link was used.

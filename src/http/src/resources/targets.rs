@@ -12,24 +12,25 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::{
-    fleet::{ChunkRecords, ObservationView, TargetView},
-    fleet_requests::{CordonTarget, TargetFilter},
+use swell_api::fleet::{
+    ChunkRecords, ObservationView, TargetView,
+    requests::{CordonTarget, TargetFilter},
 };
-use swell_model::{
-    command::FleetAction,
-    event::Subject,
+use swell_raft::View;
+use swell_records::{
     fleet::{
-        self, Environment, ObservedTargets, Target, TargetByName,
+        self, Environment, FleetAction, ObservedTargets, Target, TargetByName,
         chunk::chunk_of,
         connected, connected_of,
         observation::{Observation, observation_key},
     },
-    ids::{DeploymentId, EnvironmentName, TargetName},
     pipeline::Pipeline,
     tables::{Key, ReadTables, key},
 };
-use swell_raft::View;
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName, TargetName},
+    subject::Subject,
+};
 
 /// Lists targets by name, without their agents' reports.
 #[utoipa::path(

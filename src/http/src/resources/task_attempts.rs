@@ -12,19 +12,18 @@ use crate::{
     problem::Problem,
 };
 use swell_artifacts::store::stream_of;
-use swell_model::{
-    event::Subject,
-    ids::TaskId,
-    interfaces::{Proposal, Proposer as _},
+use swell_records::{
+    fleet::target_of,
     rejection::Rejection,
-    restore::{RestoreRejection, is_earlier_task},
-    secret::access,
+    restore::RestoreRejection,
     tables::{ReadTables as _, key},
-    task::{
-        StoredOutput, TaskAction, TaskRejection, TaskRun,
-        messages::{AssignedTask, OUTPUT_BYTES_MAX, TaskReport, TaskSpec},
-    },
-    token::target_of,
+    task::{StoredOutput, TaskAction, TaskRejection, TaskRun},
+};
+use swell_rules::{detachment::is_earlier_task, secret::access, task::spec::task_spec};
+use swell_values::{ids::TaskId, subject::Subject};
+use swell_wire::{
+    interfaces::{Proposal, Proposer as _},
+    task::messages::{AssignedTask, OUTPUT_BYTES_MAX, TaskReport, TaskSpec},
 };
 
 /// Maximum size of a report. MessagePack needs up to two bytes for each byte of output.
@@ -68,7 +67,7 @@ pub async fn step(
     let action = match step {
         Step::Spec => {
             return rmp_serde::to_vec_named(
-                &app.read(move |view| Ok(TaskSpec::of(view, &run)?)).await?,
+                &app.read(move |view| Ok(task_spec(view, &run)?)).await?,
             )
             .map_err(Problem::internal);
         }

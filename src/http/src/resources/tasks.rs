@@ -14,22 +14,24 @@ use crate::{
 };
 use swell_api::{
     request::Why,
-    task::{
+    rollout::task::{
         CreateTask, OutputQuery, ResolveTask, ScheduleView, TaskFilter, TaskInput, TaskInputView,
         TaskOutputView, TaskView, TasksView, TerminalSize,
     },
 };
 use swell_artifacts::store::read_small;
-use swell_model::{
-    event::Subject,
-    ids::{DeploymentId, PipelineName, TaskId},
+use swell_records::{
     pipeline::Pipeline,
-    principal::Role,
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
-    task::{
-        Input, TaskAction, TaskHistory, TaskRun, TaskState, Trigger,
-        messages::{AssignedTask, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, OutputPart, TaskExchange},
-    },
+    task::{Input, TaskAction, TaskHistory, TaskRun, TaskState, Trigger},
+};
+use swell_values::{
+    ids::{DeploymentId, PipelineName, TaskId},
+    principal::Role,
+    subject::Subject,
+};
+use swell_wire::task::messages::{
+    AssignedTask, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, OutputPart, TaskExchange,
 };
 
 /// Lists the newest runs of a pipeline's tasks, and its schedules. The cluster keeps 20 runs of

@@ -5,13 +5,10 @@ use hyper::StatusCode;
 
 use super::builds;
 use crate::{app::App, input::At, problem::Problem};
-use swell_api::test_results::TestResultsView;
+use swell_api::build::test_results::TestResultsView;
 use swell_artifacts::store::{StoreError, read_small};
-use swell_model::{
-    build::test_results::{FAILED_TESTS_BYTES_MAX, FAILED_TESTS_MAX, FailedTest},
-    digest::Digest,
-    ids::BuildId,
-};
+use swell_records::build::test_results::{FAILED_TESTS_BYTES_MAX, FAILED_TESTS_MAX, FailedTest};
+use swell_values::{digest::Digest, ids::BuildId};
 
 /// Returns the test results of a build's last attempt, once that attempt has ended.
 #[utoipa::path(

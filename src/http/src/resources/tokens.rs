@@ -14,20 +14,22 @@ use crate::{
     reads::page::{self, Page},
 };
 use swell_api::{
+    access::token::{NewToken, Renewal, TokenFilter, TokenView},
     request::Why,
-    token::{NewToken, Renewal, TokenFilter, TokenView},
 };
-use swell_model::{
+use swell_records::{
     command::Outcome,
-    event::Subject,
-    ids::{EnvironmentName, TokenId},
-    principal::Role,
     rejection::Rejection,
     tables::{Key, ReadTables, key},
     token::{Grant, TargetGrant, Token, TokenAction, TokenByName, default_lifetime},
-    units::Millis,
 };
 use swell_security::tokens;
+use swell_values::{
+    ids::{EnvironmentName, TokenId},
+    principal::Role,
+    subject::Subject,
+    units::Millis,
+};
 
 /// Lists tokens by the names of their holders. Expired and revoked tokens are kept for at least 30
 /// days.

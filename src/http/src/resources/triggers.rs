@@ -10,15 +10,14 @@ use crate::{
     problem::Problem,
 };
 use swell_api::pipeline::{SetTrigger, TriggerView};
-use swell_model::{
-    event::Subject,
-    ids::PipelineName,
-    interfaces::SecretSource as _,
+use swell_records::{
     pipeline::{Pipeline, Source},
     secret::Purpose,
     tables::{ReadTables as _, key},
     trigger::{Trigger, TriggerAction, TriggerSettings},
 };
+use swell_values::{ids::PipelineName, subject::Subject};
+use swell_wire::interfaces::SecretSource as _;
 
 /// Shows the trigger of a pipeline, and its error if it is failing.
 #[utoipa::path(

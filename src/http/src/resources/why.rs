@@ -7,19 +7,18 @@ use axum::{Json, extract::State};
 
 use super::{builds, events, rollouts};
 use crate::{app::App, input::At, problem::Problem, reads::waits::Waits};
-use swell_api::{
-    event::EventView,
-    reason,
-    why::{WhyView, circumstance_hint},
-};
+use swell_api::{cluster::why::WhyView, event::EventView, reason};
 use swell_artifacts::segments::events::NewestEvents;
-use swell_model::{
+use swell_raft::View;
+use swell_records::{
     build::{Build, BuildState},
-    event::Subject,
-    ids::{BuildId, RolloutId},
     rollout::{EndReason, Rollout, RolloutState, TargetSample, TrafficEvidence},
 };
-use swell_raft::View;
+use swell_values::{
+    ids::{BuildId, RolloutId},
+    subject::Subject,
+};
+use swell_views::why::circumstance_hint;
 
 /// Explains the state of a build (`b42`) or rollout (`r7`), even if it is archived.
 #[utoipa::path(

@@ -7,8 +7,8 @@ use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep_until};
 
 use crate::streams::log_relay::{LogReader, NoPage};
-use swell_api::log::ServiceLogEntry;
-use swell_model::service_logs::{LogPage, LogStart, ServiceLine};
+use swell_api::build::log::ServiceLogEntry;
+use swell_wire::service_logs::{LogPage, LogStart, ServiceLine};
 
 /// Interval at which a followed target is polled for new output.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);

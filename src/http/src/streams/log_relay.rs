@@ -14,15 +14,15 @@ use tokio::{
     time::timeout,
 };
 
-use swell_model::{
-    fleet::servers_of,
-    ids::{DeploymentId, ServiceName},
+use swell_peers::{Channel, Method};
+use swell_raft::Node;
+use swell_records::fleet::servers_of;
+use swell_values::ids::{DeploymentId, ServiceName};
+use swell_wire::{
     interfaces::SessionSink,
     service_logs::{LogPage, LogRequest, LogStart},
     task::messages::{OutputPart, TaskExchange},
 };
-use swell_peers::{Channel, Method};
-use swell_raft::Node;
 
 /// Maximum number of concurrent readers. The next constant is the limit per token. Each reader
 /// holds one page for each of its targets.

@@ -7,8 +7,8 @@ use std::{
 
 use bytes::Bytes;
 
-use swell_model::server::Servers;
 use swell_raft::Node;
+use swell_records::server::Servers;
 
 /// Time for which the list is cached, so that one read of state serves all sessions.
 const READ_EVERY: Duration = Duration::from_millis(100);

@@ -32,7 +32,7 @@ use tungstenite::{
 };
 
 use crate::problem::Problem;
-use swell_model::{interfaces::LinkClosed, wire::FRAME_BYTES_MAX};
+use swell_wire::{interfaces::LinkClosed, protocol::FRAME_BYTES_MAX};
 
 /// Size of one read, in bytes. This is one TLS record.
 const READ_BYTES: usize = 16 << 10;

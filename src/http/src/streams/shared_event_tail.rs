@@ -14,13 +14,10 @@ use tokio::{
 
 use crate::problem::Problem;
 use swell_api::event::EventView;
-use swell_model::{
-    change::AppliedBatch,
-    cluster::Cluster,
-    event::{Event, EventSeq},
-};
 use swell_projections::event_tail::EventTail;
 use swell_raft::{FeedItem, Node, View};
+use swell_records::{change::AppliedBatch, cluster::Cluster, event::Event};
+use swell_values::event_seq::EventSeq;
 
 /// Limits of the tail. They hold about a minute of a busy cluster's events.
 const TAIL_EVENTS_MAX: usize = 10_000;

@@ -13,7 +13,7 @@ use tokio::{
 
 use super::*;
 use crate::{Limits, Quota, app::read_blocking};
-use swell_model::{cluster::Cluster, command::ClusterAction};
+use swell_records::{cluster::Cluster, command::ClusterAction};
 
 /// Sends `request`, and returns everything that the server sends until it closes the connection.
 async fn raw(server: &Server, request: &str) -> String {

@@ -2,6 +2,7 @@
 
 use hyper::header::WWW_AUTHENTICATE;
 use reqwest::{Method, StatusCode};
+use swell_records::event::EventKind;
 
 use super::*;
 use crate::{Needs, openapi, rules};
@@ -121,10 +122,7 @@ async fn role_is_refused_what_it_may_not_do() {
     let environment = server.request(Method::POST, "/v1/environments", Role::Developer);
     assert_eq!(answer(environment).await.0, StatusCode::FORBIDDEN, "policy is the admin's");
     let since = server.node.events().range(before, 100).unwrap();
-    assert!(
-        since.iter().all(|event| event.kind == swell_model::event::EventKind::AccessDenied),
-        "nothing happened"
-    );
+    assert!(since.iter().all(|event| event.kind == EventKind::AccessDenied), "nothing happened");
 }
 
 /// The other tests derive their expectations from the table of endpoints, so they would not notice

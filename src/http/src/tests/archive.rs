@@ -14,21 +14,18 @@ use swell_artifacts::{
     },
     store::stream_of,
 };
-use swell_model::{
-    archive::{Archivable, ArchiveEntry, ArchiveKind, SealedEntry},
-    build::{Build, Cause, Resources},
+use swell_records::{
+    archive::{ArchiveAction, ArchiveEntry, ArchiveKind, SealedEntry, SegmentSummary},
+    build::{Build, BuildAction, Cause, Resources},
     cluster::Cluster,
-    command::{
-        ArchiveAction, ArtifactAction, BuildAction, ClusterAction, EnvironmentAction,
-        PipelineAction,
-    },
-    event::{EventSeq, Subject},
-    pipeline::{Retention, Source},
-    release::{Release, release_key},
+    command::ClusterAction,
+    fleet::EnvironmentAction,
+    pipeline::{PipelineAction, PipelineEdit, Retention, Source},
+    release::{ArtifactAction, Release, release_key},
     server::ServerAction,
-    tables::{Key, ReadTables, Scan, key},
-    units::Millis,
+    tables::{Archivable, Key, ReadTables, Scan, key},
 };
+use swell_values::{event_seq::EventSeq, subject::Subject, units::Millis};
 
 /// Cancels `count` builds of the pipeline `name`, whose history is archived at once.
 async fn canceled(server: &Server, name: &str, count: u8) -> Vec<BuildId> {
@@ -62,7 +59,7 @@ async fn canceled(server: &Server, name: &str, count: u8) -> Vec<BuildId> {
 }
 
 /// Stores a segment.
-async fn put(server: &Server, sealed: Sealed) -> swell_model::archive::SegmentSummary {
+async fn put(server: &Server, sealed: Sealed) -> SegmentSummary {
     server.content.put(stream_of(sealed.bytes), Some(sealed.summary.digest)).await.unwrap();
     sealed.summary
 }
@@ -366,8 +363,7 @@ async fn archive_release(server: &Server, id: &str) {
 async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
     let server = Server::start().await;
     canceled(&server, "shop", 0).await;
-    let edit =
-        swell_model::pipeline::PipelineEdit { retention_releases: Some(3), ..Default::default() };
+    let edit = PipelineEdit { retention_releases: Some(3), ..Default::default() };
     server.apply(PipelineAction::Edit { name: "shop".parse().unwrap(), edit }).await;
     server.done("/v1/environments", json!({ "name": "production" })).await;
 

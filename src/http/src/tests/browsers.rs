@@ -7,7 +7,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use super::*;
 use crate::auth::browser::{Pass, PassKind};
-use swell_model::{digest::Digest, units::Timestamp};
+use swell_values::{digest::Digest, units::Timestamp};
 
 const SCRIPT: &[u8] = &[b';'; 2000];
 

@@ -9,11 +9,11 @@ use super::{
     traffic::second_release,
     *,
 };
-use swell_model::{
-    command::{FleetAction, RolloutAction},
-    rollout::Rollout,
-    routing::messages::ServedServices,
+use swell_records::{
+    fleet::FleetAction,
+    rollout::{Rollout, RolloutAction},
 };
+use swell_values::service::ServedServices;
 
 /// The field `name` of each item of a list.
 fn each(list: &Value, name: &str) -> Vec<Value> {

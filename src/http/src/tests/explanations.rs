@@ -7,20 +7,19 @@ use super::{
     *,
 };
 use crate::reads::waits::Waits;
-use swell_api::wait::RolloutWait;
-use swell_model::{
-    apply::testing::{FILE, evidence, info, lost, name},
-    build::{ATTEMPTS_MAX, AttemptEnd, Build, LossReason, Resources},
-    command::{BuildAction, FleetAction, RolloutAction},
+use swell_api::rollout::wait::RolloutWait;
+use swell_records::{
+    build::{ATTEMPTS_MAX, AttemptEnd, Build, BuildAction, LossReason, Resources},
     fleet::{
-        TargetInfo,
+        FleetAction, TargetInfo,
         observation::{AssignedBy, Progress, Report, TargetFailure, TargetReports},
     },
-    ids::RolloutId,
-    rollout::{Gate, Rollout, Verdict, WaitReason},
+    gate::Gate,
+    rollout::{Rollout, RolloutAction, Verdict, WaitReason},
     tables::{ReadTables as _, key},
-    units::Millis,
 };
+use swell_rules::testing::{FILE, evidence, info, lost};
+use swell_values::{ids::RolloutId, testing::name, units::Millis};
 
 /// A server with the runner `r1` and the queued build `b1`.
 async fn queued_build() -> Server {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use reqwest::StatusCode;
 use serde_json::json;
+use swell_rules::testing::FILE;
 
 use super::*;
 
@@ -100,7 +101,7 @@ async fn commits_are_described_by_id_and_between_releases() {
             + "/git/shop.git";
     ok(&work, &["push", "-q", &url, "HEAD:main"]).await;
     for commit in [&commits[0], &commits[2], &"1".repeat(40)] {
-        let file = swell_model::apply::testing::FILE;
+        let file = FILE;
         let body = [file.as_bytes(), &packed(server.dir.path(), commit)].concat();
         let path =
             format!("/v1/pipelines/shop/artifacts?commit={commit}&file_bytes={}", file.len());

@@ -33,25 +33,29 @@ use serde_json::Value;
 
 use super::{Api, Options, serve};
 use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions};
-use swell_model::{
-    build::messages::{RunnerToServer, ServerToRunner},
+use swell_raft::{self, Node};
+use swell_records::{
     command::{Action, Outcome},
-    distribution::{FetchTotals, Spread},
     fleet::TargetInfo,
-    ids::{BuildId, PipelineName, RolloutId, RunnerName},
-    interfaces::{Link, LogChunk, LogSource, Proposal, ProposeError, Proposer, SessionSink},
+    token::{Grant, TargetGrant, TokenAction, default_lifetime},
+};
+use swell_repositories::{HostedRepositories, RaftPushSink};
+use swell_values::{
+    ids::{BuildId, GatewayId, PipelineName, RolloutId, RunnerName},
     principal::{Principal, Role},
+};
+use swell_wire::{
+    build::messages::{LogChunk, RunnerToServer, ServerToRunner},
+    distribution::{FetchTotals, Spread},
+    interfaces::{Link, LogSource, Proposal, ProposeError, Proposer, SessionSink},
+    protocol::{AgentToServer, ServerToAgent},
     routing::{
-        messages::{GatewayHello, GatewayId, GatewayToServer, ServerToGateway},
+        messages::{GatewayHello, GatewayToServer, ServerToGateway},
         traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
         update::RouteUpdate,
     },
     service_logs::LogRequest,
-    token::{Grant, TargetGrant, TokenAction, default_lifetime},
-    wire::{AgentToServer, ServerToAgent},
 };
-use swell_raft::{self, Node};
-use swell_repositories::{HostedRepositories, RaftPushSink};
 
 /// How long a test waits for anything.
 const SOON: Duration = Duration::from_secs(20);
@@ -138,7 +142,7 @@ impl Server {
             let grant = match role {
                 Role::Agent => {
                     let TargetInfo { name, region, zone, labels, address, .. } =
-                        swell_model::apply::testing::info(1);
+                        swell_rules::testing::info(1);
                     let target =
                         Some(TargetGrant { region, zone, labels, addresses: [address].into() });
                     Grant { target, ..Grant::new(role, name.as_str()) }

@@ -17,7 +17,8 @@ use swell_artifacts::{
     pack::{PackOptions, pack},
     store::stream_of,
 };
-use swell_model::{apply::testing::FILE, digest::Digest};
+use swell_rules::testing::FILE;
+use swell_values::digest::Digest;
 
 /// This is well below the timeout after which silent connections are closed anyway.
 const WITHOUT_WAITING: Duration = Duration::from_secs(5);

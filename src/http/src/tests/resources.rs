@@ -4,11 +4,11 @@ use reqwest::{Method, StatusCode, header::ETAG};
 use serde_json::json;
 
 use super::*;
-use swell_model::{
-    apply::testing::info,
-    command::{FleetAction, RepositoryAction},
-    repository::{CommitId, RefUpdate},
+use swell_records::{
+    fleet::FleetAction,
+    repository::{CommitId, RefUpdate, RepositoryAction},
 };
+use swell_rules::testing::info;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_request_is_refused_with_hint() {

@@ -6,17 +6,27 @@ use reqwest::{Method, StatusCode};
 use serde_json::json;
 
 use super::*;
-use swell_model::{
-    apply::testing::{FILE, evidence, info, name},
-    command::{BuildAction, FleetAction, RolloutAction},
-    fleet::observation::{AssignedBy, Progress, Report, ReportOrigin, TargetReports},
-    ids::{ReleaseId, RolloutId},
-    interfaces::LogChunk,
-    rollout::{Gate, Rollout, RolloutHead, Verdict, decide},
+use swell_records::{
+    build::{AttemptEnd, BuildAction, Resources},
+    fleet::{
+        FleetAction,
+        observation::{AssignedBy, Progress, Report, ReportOrigin, TargetReports},
+    },
+    gate::Gate,
+    rollout::{Rollout, RolloutAction, RolloutHead, Verdict},
     tables::{ReadTables, key},
-    units::Timestamp,
-    wire::AgentId,
 };
+use swell_rules::{
+    rollout::decide,
+    testing::{FILE, evidence, info},
+};
+use swell_values::{
+    digest::Digest,
+    ids::{AgentId, ReleaseId, RolloutId},
+    testing::name,
+    units::Timestamp,
+};
+use swell_wire::build::messages::LogChunk;
 
 /// A pipeline `shop`, an environment `production` with `count` connected targets.
 async fn fleet(count: u32) -> Server {
@@ -48,8 +58,8 @@ pub async fn fleet_with(options: Options, count: u32) -> Server {
 }
 
 /// A target that an environment selects by its tier.
-fn of_tier(number: u32, tier: &str) -> swell_model::fleet::TargetInfo {
-    swell_model::fleet::TargetInfo {
+fn of_tier(number: u32, tier: &str) -> swell_records::fleet::TargetInfo {
+    swell_records::fleet::TargetInfo {
         labels: [("tier".to_owned(), tier.to_owned())].into(),
         ..info(number)
     }
@@ -80,9 +90,7 @@ pub async fn release(server: &Server, number: u32) -> String {
 pub async fn start_or_reject(server: &Server, id: &str) -> Value {
     let view = server.node.view();
     let rollout: RolloutHead = view.get(&key(id.parse::<RolloutId>().unwrap().0)).unwrap().unwrap();
-    let action =
-        decide::start_or_reject(&view, &rollout, swell_model::digest::Digest::of(id.as_bytes()))
-            .unwrap();
+    let action = decide::start_or_reject(&view, &rollout, Digest::of(id.as_bytes())).unwrap();
     server.apply(action).await;
     server.get(&format!("/v1/rollouts/{id}")).await.1
 }
@@ -477,7 +485,7 @@ async fn rollback_finds_environment_and_release_or_names_choices() {
 #[tokio::test(flavor = "multi_thread")]
 async fn log_is_readable_during_and_after_attempt() {
     let server = fleet(1).await;
-    let resources = swell_model::build::Resources::asked_by(&Default::default());
+    let resources = Resources::asked_by(&Default::default());
     server.apply(FleetAction::RegisterRunner { name: name("r1"), info: resources.into() }).await;
     let build =
         server.done("/v1/builds", json!({ "pipeline": "shop", "commit": "1".repeat(40) })).await;
@@ -522,7 +530,7 @@ async fn log_is_readable_during_and_after_attempt() {
         .await
         .unwrap()
         .digest;
-    let end = swell_model::build::AttemptEnd::Canceled;
+    let end = AttemptEnd::Canceled;
     server.done("/v1/builds/b1/cancel", json!({})).await;
     server.apply(BuildAction::EndAttempt { build: id, attempt: 1, end, log: Some(log) }).await;
     assert_eq!(lines("").await, ["one", "three"]);
@@ -596,7 +604,7 @@ async fn reconfiguration_changes_variables_of_what_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn build_without_test_results_differs_from_a_missing_one() {
     let server = fleet(0).await;
-    server.apply(swell_model::apply::testing::request(1)).await;
+    server.apply(swell_rules::testing::request(1)).await;
     let (status, body) = server.get("/v1/builds/b1/tests").await;
     assert_problem(StatusCode::CONFLICT, &body, "no_tests");
     assert_eq!(
@@ -608,7 +616,7 @@ async fn build_without_test_results_differs_from_a_missing_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn reason_of_a_canceled_build_is_shown_by_why() {
     let server = fleet(0).await;
-    server.apply(swell_model::apply::testing::request(1)).await;
+    server.apply(swell_rules::testing::request(1)).await;
     server.done("/v1/builds/b1/cancel", json!({ "why": "wrong commit" })).await;
     let (_, why) = server.get("/v1/why/b1").await;
     assert_eq!(why["events"].as_array().unwrap().last().unwrap()["why"], "wrong commit", "{why}");

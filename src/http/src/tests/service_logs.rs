@@ -9,11 +9,8 @@ use super::{
     rollouts::{carry_out, fleet_with, release},
     *,
 };
-use swell_model::{
-    apply::testing::name,
-    service_logs::{LogPage, LogStart, ServiceLine},
-    units::Timestamp,
-};
+use swell_values::{testing::name, units::Timestamp};
+use swell_wire::service_logs::{LogPage, LogStart, ServiceLine};
 
 async fn deployed(targets: u32) -> (Server, mpsc::Receiver<(u32, LogRequest)>) {
     let server = fleet_with(Options::default(), targets).await;

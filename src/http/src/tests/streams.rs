@@ -8,17 +8,19 @@ use serde_json::json;
 use tokio_tungstenite::tungstenite::{Message, client::IntoClientRequest};
 
 use super::*;
-use swell_model::{
-    apply::testing::info,
-    command::FleetAction,
-    fleet::observation::ReportsHash,
-    rollout::assignment::StateVersion,
+use swell_records::fleet::{FleetAction, observation::ReportsHash};
+use swell_rules::testing::info;
+use swell_values::{
+    ids::{AgentId, GatewayId},
+    service::ServedServices,
+};
+use swell_wire::{
+    desired::StateVersion,
+    protocol::{AgentHello, FRAME_BYTES_MAX, PROTOCOL_VERSION},
     routing::{
-        messages::{GatewayId, ServedServices},
         table::{Instance, InstanceState, RouteTable, RoutesHash, ServiceRoute},
         update::RouteUpdate,
     },
-    wire::{AgentHello, AgentId, FRAME_BYTES_MAX, PROTOCOL_VERSION},
 };
 
 /// Server-sent events as `(id, kind, data)`, as far as they were read.

@@ -4,7 +4,7 @@ use serde_json::json;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use super::*;
-use swell_model::event::EventSeq;
+use swell_values::event_seq::EventSeq;
 
 /// Creates a viewer's token, and returns its path and its secret.
 async fn viewer(server: &Server) -> (String, String) {

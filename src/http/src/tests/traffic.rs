@@ -10,14 +10,14 @@ use swell_analysis::{
     Assessment, Finding, Limits, Outcome, Recorder, Shares, Symptom, Totals, User, Weight,
 };
 use swell_artifacts::store::stream_of;
-use swell_model::{
-    apply::testing::name,
-    command::EnvironmentAction,
-    health::FailingRequests,
-    rollout::{Evidence, Gate, Rollout, TrafficEvidence, Verdict},
-    routing::{table::ServiceKey, traffic::RecentTraffic},
-    units::Millis,
+use swell_records::{
+    failing_requests::FailingRequests,
+    fleet::EnvironmentAction,
+    gate::Gate,
+    rollout::{Evidence, Rollout, TrafficEvidence, Verdict},
 };
+use swell_values::{service::ServiceKey, testing::name, units::Millis};
+use swell_wire::routing::traffic::RecentTraffic;
 
 /// A server with two targets on `shop@1`, and the rollout `r2` of `shop@2`, which has not started.
 pub async fn second_release() -> Server {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use swell_model::interfaces::QueryError;
+use swell_records::rollout::QueryError;
 
 /// Returns the value of a scalar, or of a vector with one sample. Warnings are ignored. A failure
 /// may quote Prometheus' own error message, so the caller must mask and truncate it.

@@ -10,14 +10,17 @@ use roaring::RoaringBitmap;
 use super::{
     AssignedEnvironment, AssignedRelease, Assignments, DeploymentKey, find_leases, lease_order,
 };
-use swell_model::{
+use swell_records::{
     change::Change,
-    digest::Digest,
     fleet::{PortLeases, chunk::TargetChunk},
-    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId},
-    rollout::{ChunkSets, Rollout, RolloutHead, assignment::DesiredRelease},
+    rollout::{ChunkSets, Rollout, RolloutHead},
     tables::{Key, KeyPart, Table},
 };
+use swell_values::{
+    digest::Digest,
+    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId},
+};
+use swell_wire::desired::DesiredRelease;
 
 impl Assignments {
     /// Applies one change. Deployments that must be reassigned are added to `stale`.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use swell_model::routing::table::ServiceKey;
+use swell_values::service::ServiceKey;
 
 /// How many changes are remembered. A gateway that is further behind is compared service by
 /// service.

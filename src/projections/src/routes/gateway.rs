@@ -9,12 +9,16 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
+use swell_records::rollout::Split;
+use swell_values::{
     digest::Digest,
-    rollout::{Split, assignment::StateVersion},
+    service::{ServedServices, ServiceKey},
+};
+use swell_wire::{
+    desired::StateVersion,
     routing::{
-        messages::{GatewayHello, ServedServices},
-        table::{InstanceState, RoutesHash, ServiceHash, ServiceKey, ServiceRoute},
+        messages::GatewayHello,
+        table::{InstanceState, RoutesHash, ServiceHash, ServiceRoute},
         update::RouteUpdate,
     },
 };

@@ -3,11 +3,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use swell_model::{
-    ids::ReleaseId,
-    rollout::Split,
-    routing::table::{Instance, InstanceState, ServiceKey, ServiceRoute},
-};
+use swell_records::rollout::Split;
+use swell_values::{ids::ReleaseId, service::ServiceKey};
+use swell_wire::routing::table::{Instance, InstanceState, ServiceRoute};
 
 use super::projection::{Routes, Whereabouts};
 

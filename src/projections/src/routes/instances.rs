@@ -7,11 +7,9 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
-    fleet::observation::{InstanceObserved, InstanceState as Reported},
-    ids::{PortName, ReleaseId, ServiceName},
-    routing::table::InstanceState,
-};
+use swell_records::fleet::observation::{InstanceObserved, InstanceState as Reported};
+use swell_values::ids::{PortName, ReleaseId, ServiceName};
+use swell_wire::routing::table::InstanceState;
 
 /// An instance as its target reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,12 +11,15 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
+use swell_records::{restore::Detachment, rollout::Split};
+use swell_values::{
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
-    restore::Detachment,
-    rollout::{Split, assignment::StateVersion},
+    service::ServiceKey,
+};
+use swell_wire::{
+    desired::StateVersion,
     routing::table::{
-        Instance, InstanceState, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing,
+        Instance, InstanceState, RouteTable, RoutedStandings, ServiceRoute, Standing,
     },
 };
 

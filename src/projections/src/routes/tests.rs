@@ -7,9 +7,9 @@ use proptest::prelude::*;
 use roaring::RoaringBitmap;
 
 use super::{gateway::INSTANCES_MAX, *};
-use swell_model::{
-    apply::testing::{CountedReads, FILE, World, info, name},
-    change::{AppliedBatch, RecordingTables},
+use swell_pipeline_file::PipelineFile;
+use swell_records::{
+    change::AppliedBatch,
     fleet::{
         Environment, EnvironmentMembers, Target, TargetInfo,
         chunk::change_set,
@@ -18,19 +18,30 @@ use swell_model::{
             observation_key,
         },
     },
-    ids::{EnvironmentName, ReleaseId, RolloutId, TargetName},
-    pipeline_file::PipelineFile,
     release::{Release, release_key},
     rollout::{
         Deployment, OpenRollout, Purpose, RolloutHead, RolloutState, Split, SplitPhase,
-        assignment::StateVersion, deployment_key,
-    },
-    routing::{
-        derive::route_table,
-        messages::{GatewayHello, GatewayId, ServedServices},
-        table::{RouteTable, RoutesHash, ServiceKey},
+        deployment_key,
     },
     tables::{MemoryTables, Record, Tables, key},
+};
+use swell_rules::{
+    context::recording::RecordingTables,
+    routing::derive::route_table,
+    testing::{CountedReads, FILE, World, info},
+};
+use swell_values::{
+    ids::{EnvironmentName, GatewayId, ReleaseId, RolloutId, TargetName},
+    service::{ServedServices, ServiceKey},
+    testing::name,
+};
+use swell_wire::{
+    desired::StateVersion,
+    protocol::PROTOCOL_VERSION,
+    routing::{
+        messages::GatewayHello,
+        table::{RouteTable, RoutesHash},
+    },
 };
 
 mod availability;
@@ -295,7 +306,7 @@ impl Gateway {
 
 fn hello(zone: &str, table: &RouteTable) -> GatewayHello {
     GatewayHello {
-        version: swell_model::wire::PROTOCOL_VERSION,
+        version: PROTOCOL_VERSION,
         gateway: GatewayId("edge-1".into()),
         name: "edge-1".into(),
         region: String::new(),

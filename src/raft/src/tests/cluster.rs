@@ -13,7 +13,7 @@ use crate::{
     event_backfill::{EVENTS, answer_of},
     history::CHAIN_HEAD,
 };
-use swell_model::event::Event;
+use swell_records::event::Event;
 use swell_storage::{
     EventsError,
     log::{RaftLog, gate::Passage},

@@ -9,7 +9,8 @@ use std::{
 use tempfile::TempDir;
 
 use super::*;
-use swell_model::{cluster::Cluster, digest::Digest, tables::Key};
+use swell_records::{cluster::Cluster, tables::Key};
+use swell_values::digest::Digest;
 
 const DIR: &str = "SWELL_TEST_CRASH_DIR";
 const ROUND: &str = "SWELL_TEST_CRASH_ROUND";

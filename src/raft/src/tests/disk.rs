@@ -4,6 +4,7 @@
 use std::fs;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use swell_values::digest::Digest;
 use tempfile::TempDir;
 
 use super::*;
@@ -101,9 +102,8 @@ fn fill(path: &Path, mebibytes_left: u64) {
 
 /// A command that is rejected, but takes up 400 kB in the log even after compression.
 fn large() -> Proposal {
-    let default_branch = (0..6250_u32)
-        .map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex())
-        .collect();
+    let default_branch =
+        (0..6250_u32).map(|number| Digest::of(&number.to_le_bytes()).hex()).collect();
     let action = RepositoryAction::Create { name: "kept-0".parse().unwrap(), default_branch };
     Proposal::new(action, Principal::new(Role::Developer, "ada"))
 }

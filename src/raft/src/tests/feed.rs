@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::{ChangeFeed, FeedItem};
-use swell_model::change::Change;
+use swell_records::change::Change;
 
 /// The repositories that the next batch created, or `None` if the subscriber has to start over.
 async fn created(feed: &mut ChangeFeed) -> Option<Vec<String>> {

@@ -4,15 +4,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join_all;
-use swell_model::{
-    cluster::Epoch,
+use swell_records::{
     command::{ClusterAction, Command},
     rejection::Rejection,
     tables::key,
-    units::Timestamp,
 };
 use swell_storage::log::gate::Passage;
 use swell_system::clock::unix_ms;
+use swell_values::{ids::Epoch, units::Timestamp};
 
 use super::{cluster::Cluster, *};
 use crate::{

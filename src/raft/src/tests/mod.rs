@@ -17,14 +17,16 @@ use std::{path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{Error, Node, Options, View};
-use swell_model::{
-    command::{Outcome, RepositoryAction},
-    event::EventSeq,
-    interfaces::{Proposal, ProposeError, Proposer},
-    principal::{Principal, Role},
-    repository::Repository,
+use swell_records::{
+    command::Outcome,
+    repository::{Repository, RepositoryAction},
     tables::{ReadTables, Scan},
 };
+use swell_values::{
+    event_seq::EventSeq,
+    principal::{Principal, Role},
+};
+use swell_wire::interfaces::{Proposal, ProposeError, Proposer};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 

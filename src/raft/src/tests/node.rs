@@ -7,11 +7,10 @@ use futures::future::join_all;
 use tempfile::TempDir;
 
 use super::{disk::write_ahead_log, *};
-use swell_model::{
+use swell_records::{
     archive::{ArchiveKind, NumberRanges, SegmentSummary},
     cluster::Cluster,
     command::ClusterAction,
-    digest::Digest,
     event::Event,
     rejection::Rejection,
     tables::Key,
@@ -20,6 +19,7 @@ use swell_storage::{
     EventsError,
     log::{RaftLog, gate::Passage},
 };
+use swell_values::digest::Digest;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_server_keeps_what_it_acknowledged() {

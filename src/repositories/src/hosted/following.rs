@@ -6,7 +6,7 @@ use std::{path::Path, sync::atomic::Ordering};
 use super::HostedRepositories;
 use crate::RepositoryState;
 use swell_git::{GitError, files};
-use swell_model::{ids::RepositoryName, units::Timestamp};
+use swell_values::{ids::RepositoryName, units::Timestamp};
 
 /// The file in a cache that holds two numbers: the creation time of its repository, and the first
 /// bundle that the cache may lack.

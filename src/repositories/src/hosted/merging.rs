@@ -9,10 +9,9 @@ use std::{
 
 use super::{HostedRepositories, in_state};
 use swell_git::{GitError, bundle, files};
-use swell_model::{
-    ids::RepositoryName,
-    repository::{Bundle, BundleRange, bundles_to_merge},
-};
+use swell_records::repository::{Bundle, BundleRange};
+use swell_rules::repository::bundles_to_merge;
+use swell_values::ids::RepositoryName;
 
 /// Number of copies of the bundles on disk during a merge: unpacked, repacked, as the merged
 /// bundle, and in the content store, which may share the disk.

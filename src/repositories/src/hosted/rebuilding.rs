@@ -12,7 +12,8 @@ use std::{
 use super::{HostedRepositories, MISSING_BYTES_MAX, following::save_position};
 use crate::RepositoryState;
 use swell_git::{GitError, damage::unfinished_objects, files, leftovers};
-use swell_model::{ids::RepositoryName, repository::CommitId};
+use swell_records::repository::CommitId;
+use swell_values::ids::RepositoryName;
 
 /// Number of copies of the bundles on disk during a rebuild: the unpacked objects, and the bundle
 /// file that is being unpacked.

@@ -1,7 +1,7 @@
 //! Tests with two servers that each have their own cache, but share the cluster's state.
 
 use super::*;
-use swell_model::units::Timestamp;
+use swell_values::units::Timestamp;
 
 #[tokio::test]
 async fn server_takes_in_what_was_pushed_elsewhere_once_also_when_its_branch_is_gone() {

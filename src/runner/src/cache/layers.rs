@@ -16,9 +16,9 @@ use std::{
 };
 
 use crate::folder::make_dir;
-use swell_model::{digest::Digest, units::ByteSize};
 use swell_sandbox::shim::boot_id;
 use swell_system::{disk_space, removal::remove_tree};
+use swell_values::{digest::Digest, units::ByteSize};
 
 /// Maximum number of layers, however small they are.
 const COUNT_MAX: usize = 1000;

@@ -19,13 +19,9 @@ use swell_artifacts::cache::{
     objects::{CacheIndex, chunks, joined},
     snapshot::Snapshot,
 };
-use swell_model::{
-    build::{
-        assignment::AttemptKey,
-        cache::{CacheCall, CacheKey, NewCache},
-    },
-    digest::Digest,
-};
+use swell_records::build::cache::{CacheCall, CacheKey, NewCache};
+use swell_values::digest::Digest;
+use swell_wire::build::assignment::AttemptKey;
 
 /// How long a call is retried while no server answers. This is longer than a leader election takes.
 const WAIT_MAX: Duration = Duration::from_secs(30);

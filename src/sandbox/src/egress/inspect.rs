@@ -10,7 +10,8 @@ use std::{
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::client_hello;
-use swell_model::{build::egress::EgressOutcome, pipeline_file::Destination};
+use swell_pipeline_file::Destination;
+use swell_records::build::egress::EgressOutcome;
 
 /// Maximum size of a ClientHello or of an HTTP request head, in bytes.
 const HEAD_BYTES_MAX: usize = 32 << 10;

@@ -15,7 +15,7 @@ use nix::{
     unistd::Pid,
 };
 
-use swell_model::pipeline_file::Destination;
+use swell_pipeline_file::Destination;
 
 /// Non-blocking sockets that belong to the container's network namespace, whichever process holds
 /// them.

@@ -25,7 +25,7 @@ use super::{
     relay::serve,
     spec::EgressSpec,
 };
-use swell_model::build::egress::EgressLedger;
+use swell_records::build::egress::EgressLedger;
 use swell_system::files::{Survives, replace};
 
 /// The name of the ledger file in a shim's directory.

@@ -27,10 +27,8 @@ use super::{
     spec::EgressSpec,
     upstream::Upstream,
 };
-use swell_model::{
-    build::egress::{EgressEntry, EgressLedger, EgressOutcome},
-    pipeline_file::Destination,
-};
+use swell_pipeline_file::Destination;
+use swell_records::build::egress::{EgressEntry, EgressLedger, EgressOutcome};
 
 /// Maximum concurrent connections; further ones wait. Their descriptors fit the usual limit of
 /// 1,024.

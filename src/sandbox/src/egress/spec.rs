@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use swell_model::{build::network::NetworkSettings, pipeline_file::Destination};
+use swell_pipeline_file::Destination;
+use swell_wire::build::network::NetworkSettings;
 
 /// All that a container may reach.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -17,13 +17,9 @@ use tokio::{
     time::timeout,
 };
 
-use swell_model::{
-    build::{
-        egress::EgressOutcome,
-        network::{NetworkSettings, Proxy, final_address},
-    },
-    pipeline_file::Destination,
-};
+use swell_pipeline_file::Destination;
+use swell_records::build::egress::EgressOutcome;
+use swell_wire::build::network::{NetworkSettings, Proxy, final_address};
 
 /// Timeout for establishing a connection, including DNS lookups and the proxy.
 const CONNECT_WITHIN: Duration = Duration::from_secs(60);

@@ -23,7 +23,7 @@ use super::{
     spec::ShimSpec,
 };
 use crate::egress::RelayProcess;
-use swell_model::task::Input;
+use swell_records::task::Input;
 
 /// The search path that is used if the spec's environment has no `PATH`.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

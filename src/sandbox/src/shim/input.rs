@@ -9,7 +9,7 @@ use nix::{
     unistd::pipe2,
 };
 
-use swell_model::task::Input;
+use swell_records::task::Input;
 
 /// The named pipe in a shim's directory that supplies a command's input. The process that starts
 /// the shim creates it.

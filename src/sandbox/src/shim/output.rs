@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use super::record::now;
+use crate::scrub::Scrubber;
 use crate::spool::{SpoolWriter, Stream};
-use swell_model::scrub::Scrubber;
 
 /// How long the end of a line is held back in case a wrapped secret continues on the next line.
 /// Readers wait longer than this before they show an unterminated line.

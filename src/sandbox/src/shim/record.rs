@@ -12,8 +12,8 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::spec::{SPEC_FILE, ShimSpec};
-use swell_model::units::{Millis, Timestamp};
 use swell_system::files::{Survives, beside, replace};
+use swell_values::units::{Millis, Timestamp};
 
 /// The name of the exit record in a shim's directory.
 pub const EXIT_FILE: &str = "exit.json";

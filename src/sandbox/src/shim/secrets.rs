@@ -23,7 +23,7 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use super::record::Failure;
-use swell_model::scrub::Scrubber;
+use crate::scrub::Scrubber;
 
 /// The directory in which an isolated command finds its secrets.
 pub const SECRETS_FOLDER: &str = "/run/secrets";

@@ -10,7 +10,8 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
 use crate::{cgroup::Limits, egress::EgressSpec, spool::OutputPolicy};
-use swell_model::{task::Input, units::Millis};
+use swell_records::task::Input;
+use swell_values::units::Millis;
 
 /// The name of the spec file in a shim's directory.
 pub const SPEC_FILE: &str = "spec.json";

@@ -35,8 +35,8 @@ use crate::{
     cgroup::{Cgroup, CgroupError, Usage},
     spool::{FRAME_BYTES_MAX, SpoolWriter, Stream},
 };
-use swell_model::units::{Millis, Timestamp};
 use swell_system::{error_chain::chain, files::failed};
+use swell_values::units::{Millis, Timestamp};
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the pipes to close after everything is killed. Only an escaped process

@@ -9,11 +9,11 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::StateStore;
-use swell_model::{
+use swell_records::{
     repository::Repository,
     tables::{ReadTables, Table, Tables, key},
-    units::Timestamp,
 };
+use swell_values::units::Timestamp;
 
 fn put(state: &StateStore, index: u64) {
     let name = format!("r{index}").parse().unwrap();

@@ -8,20 +8,18 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use swell_model::{
-    actor_failure::ActorFailure,
-    apply::testing::{FILE, World, artifact, commit, name, server_info},
+use swell_records::{
     archive::{ArchiveEntry, ArchiveKind, ArchiveSegment, NumberRanges, SegmentSummary},
+    authority::Authority,
     backup::BackupStatus,
     build::{
-        Build, BuildByCommit, BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad,
-        QueuedBuild, QueuedByRef, Runner, RunnerLoad, cache,
+        Build, BuildAction, BuildByCommit, BuildByPipeline, BuildCount, LiveAttempt, OpenBuild,
+        PipelineLoad, QueuedBuild, QueuedByRef, Runner, RunnerLoad, cache,
     },
     certificate::{self, CertificateAction, CertificateSettings, HostCertificate},
-    cluster::{Cluster, IdempotencyKeyByTime, IdempotencyRecord},
-    command::{BuildAction, ClusterAction, Command, RepositoryAction},
+    cluster::{Cluster, actor_failure::ActorFailure},
+    command::{ClusterAction, Command},
     condition::{Condition, ConditionKind, RecordedCondition},
-    event::Subject,
     flag::{FlagAction, FlagEdit, FlagSet},
     fleet::{
         Environment, EnvironmentMembers, LostTargets, ObservedTargets, PortLeases, Presence,
@@ -30,26 +28,36 @@ use swell_model::{
         observation::{Observation, Progress},
         outdated::OutdatedMachines,
     },
-    identity::{Authority, testing::set_authority},
+    idempotency::{IdempotencyKeyByTime, IdempotencyRecord},
     image::{ImageAction, ImageByName, StoredImage},
     lifecycle::{Cleanup, ReleaseNumbers},
     notification::NotificationCursor,
     pipeline::{ConsideredRef, Pipeline},
-    principal::Role,
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, ReleaseUse},
-    repository::{Bundle, Ref, RefUpdate, Repository},
+    repository::{Bundle, Ref, RefUpdate, Repository, RepositoryAction},
     restore::Restore,
     rollout::{
         Deployment, DeploymentByPipeline, OpenRollout, Purpose, RolloutByPipeline, RolloutEvidence,
         RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutTargets, Verdict,
     },
-    routing::messages::GatewayId,
     secret::{Content, NewVersion, ReleaseSecrets, SealedValue, Secret, SecretAction},
     server::{ServerAction, Servers},
     tables::{ReadTables, Record, Scan, Table, Tables},
     task::{OpenTask, TaskAction, TaskHistory, TaskRun},
     token::{Grant, Token, TokenAction, TokenByExpiry, TokenByName},
-    trigger::{Forge, Trigger, TriggerByRepository, status::PendingStatus, testing::at_forge},
+    trigger::{Forge, Trigger, TriggerByRepository, status::PendingStatus},
+};
+use swell_rules::{
+    identity::testing::set_authority,
+    testing::{FILE, World, artifact, commit, server_info},
+    trigger::testing::at_forge,
+};
+use swell_values::{
+    ids::GatewayId,
+    principal::Role,
+    service::ServedServices,
+    subject::Subject,
+    testing::name,
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -281,7 +289,7 @@ fn print_golden() {
     };
     world.tables.put(&cursor).unwrap();
 
-    let serves = swell_model::routing::messages::ServedServices::All;
+    let serves = ServedServices::All;
     world
         .tables
         .put(&RegisteredGateway {

@@ -7,45 +7,46 @@ use std::collections::BTreeMap;
 use self::commands::COMMANDS;
 use super::*;
 use crate::{codec::encode_key, state::Applied};
-use swell_model::{
-    apply::{
-        apply,
-        testing::{FILE, World, artifact, commit, evidence, info, name, phase_record, request},
-    },
+use swell_pipeline_file::PipelineFile;
+use swell_records::{
     build::{
-        Cause, Phase, Resources,
+        BuildAction, Cause, Phase, Resources,
         cache::{CacheAction, Lookup, NewCache},
     },
-    command::{
-        Action, ArtifactAction, BuildAction, ClusterAction, EnvironmentAction, FleetAction,
-        PipelineAction, RepositoryAction, RolloutAction,
-    },
-    content::Level,
-    digest::Digest,
-    event::EventSeq,
+    cluster::{Cluster, Level},
+    command::{Action, ClusterAction},
+    failing_requests::FailingRequests,
     fleet::{
-        EnvironmentEdit, LostTargets, TargetInfo,
+        EnvironmentAction, EnvironmentEdit, FleetAction, LostTargets, TargetInfo,
         chunk::{CHUNK_TARGETS, TargetChunk, targets_of},
         observation::{Progress, Report, TargetFailure},
     },
-    health::FailingRequests,
-    identity::{IdentityAction, testing as identities},
-    ids::{GatewayId, RolloutId},
+    gate::Gate,
+    identity::IdentityAction,
     image::ImageAction,
     notification::NotificationCursor,
-    pipeline::{Retention, Source},
-    pipeline_file::PipelineFile,
-    principal::Role,
-    repository::{RefUpdate, Repository},
+    pipeline::{PipelineAction, Retention, Source},
+    release::ArtifactAction,
+    repository::{RefUpdate, Repository, RepositoryAction},
     restore::RestoreAction,
-    rollout::{
-        Gate, Purpose, Verdict,
-        decide::{Conditions, next, start_or_reject},
-    },
-    routing::messages::ServedServices,
+    rollout::{Purpose, RolloutAction, Verdict},
     tables::{MemoryTables, key},
     token::{Grant, TokenAction, default_lifetime},
-    trigger::{TriggerAction, testing::at_forge},
+    trigger::TriggerAction,
+};
+use swell_rules::{
+    apply::apply,
+    rollout::decide::{Conditions, next, start_or_reject},
+    testing::{FILE, World, artifact, commit, evidence, info, phase_record, request},
+    trigger::testing::at_forge,
+};
+use swell_values::{
+    digest::Digest,
+    event_seq::EventSeq,
+    ids::{BuildId, GatewayId, RolloutId},
+    principal::Role,
+    service::ServedServices,
+    testing::name,
     units::{ByteSize, Millis, Timestamp},
 };
 
@@ -145,18 +146,18 @@ fn world(scale: u32) -> (World, PipelineFile) {
 /// Prepares a world for a command, and returns the command's action.
 type Prepare = fn(&mut World, &PipelineFile) -> Action;
 
-fn queued(world: &mut World) -> swell_model::ids::BuildId {
+fn queued(world: &mut World) -> BuildId {
     world.request(9)
 }
 
-fn running(world: &mut World) -> swell_model::ids::BuildId {
+fn running(world: &mut World) -> swell_values::ids::BuildId {
     let build = queued(world);
     world.ok(BuildAction::Assign { build, runner: name("r1") });
     world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
     build
 }
 
-fn offer(build: swell_model::ids::BuildId) -> CacheAction {
+fn offer(build: swell_values::ids::BuildId) -> CacheAction {
     let lookup = Lookup { inputs: Digest::default(), caches: vec![Default::default()] };
     CacheAction::Offer { build, attempt: 1, lookup, intact: None }
 }
@@ -253,7 +254,7 @@ trait Fleet {
 impl Fleet for World {
     /// The number that the next target gets.
     fn index_of_targets(&self) -> u32 {
-        self.get::<swell_model::cluster::Cluster>(Key::all()).next_target
+        self.get::<Cluster>(Key::all()).next_target
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use swell_model::event::EventSeq;
+use swell_values::event_seq::EventSeq;
 
 /// A range of missing events: all events after `after`, up to and including `up_to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

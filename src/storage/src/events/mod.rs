@@ -30,11 +30,8 @@ use super::{
     open_database::OpenDatabase,
     rocks,
 };
-use swell_model::{
-    event::{Event, EventSeq, Subject},
-    tables::key,
-    units::Timestamp,
-};
+use swell_records::{event::Event, tables::key};
+use swell_values::{event_seq::EventSeq, subject::Subject, units::Timestamp};
 
 pub use gaps::Gap;
 use gaps::Gaps;

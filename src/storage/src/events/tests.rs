@@ -5,11 +5,10 @@
 use tempfile::TempDir;
 
 use super::*;
-use swell_model::{
+use swell_records::{event::EventKind, rejection::Rejection};
+use swell_values::{
     digest::Digest,
-    event::EventKind,
     principal::{Principal, Role},
-    rejection::Rejection,
     units::Timestamp,
 };
 

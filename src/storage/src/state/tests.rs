@@ -8,23 +8,19 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{StateStore, StateTx, checkpoint::SnapshotStore};
-use swell_model::{
-    apply::{apply, testing::World},
-    build::{Cause, Resources},
-    cluster::{Cluster, IdempotencyKeyByTime},
-    command::{
-        Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction,
-        PipelineAction, RepositoryAction,
-    },
-    event::{EventSeq, Subject},
-    fleet::PolicyLimits,
-    ids::PipelineName,
-    pipeline::{Retention, Source},
+use swell_records::{
+    build::{BuildAction, Cause, Resources},
+    cluster::Cluster,
+    command::{Action, ClusterAction, Command},
+    fleet::{EnvironmentAction, FleetAction, PolicyLimits},
+    idempotency::IdempotencyKeyByTime,
+    pipeline::{PipelineAction, Retention, Source},
     rejection::RuleError,
-    repository::{CommitId, RefUpdate, Repository},
+    repository::{CommitId, RefUpdate, Repository, RepositoryAction},
     tables::{Key, MemoryTables, ReadTables, Record, Scan, Tables, key},
-    units::Timestamp,
 };
+use swell_rules::{apply::apply, testing::World};
+use swell_values::{event_seq::EventSeq, ids::PipelineName, subject::Subject, units::Timestamp};
 
 pub fn repository(name: &str, next_bundle: u64) -> Repository {
     Repository {

@@ -9,7 +9,7 @@ use std::{
 
 use reqwest::Method;
 use serde_json::json;
-use swell_model::fleet::TARGET_GRACE;
+use swell_records::fleet::TARGET_GRACE;
 
 use super::{assert_ends, first_program, offline, run, words};
 use crate::{

@@ -14,7 +14,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
+use swell_values::ids::GatewayId;
+use swell_wire::desired::StateVersion;
 
 /// How long departures wait for a gateway that has not confirmed an update, or whose session has
 /// ended. Such a gateway may still route by its previous table.

@@ -2,16 +2,17 @@
 //! keeps routing by the last table that any server sent it.
 
 use crate::fleet::{disconnect_reason::DisconnectReason, machine_versions};
-use swell_model::{
+use swell_raft::{Node, View};
+use swell_records::{
     cluster::Cluster,
-    command::FleetAction,
-    fleet::{RegisteredGateway, outdated::Machine},
-    interfaces::{Proposal, Proposer as _},
-    principal::{Principal, Role},
-    routing::messages::GatewayHello,
+    fleet::{FleetAction, RegisteredGateway, outdated::Machine},
     tables::{ReadTables as _, Scan, TablesError, key},
 };
-use swell_raft::{Node, View};
+use swell_values::principal::{Principal, Role};
+use swell_wire::{
+    interfaces::{Proposal, Proposer as _},
+    routing::messages::GatewayHello,
+};
 
 /// Reads the registered gateways that are not lost. Blocking.
 pub fn registered(view: &View) -> Result<Vec<RegisteredGateway>, TablesError> {

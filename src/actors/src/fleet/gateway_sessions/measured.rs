@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use swell_model::{
-    ids::PipelineName,
-    routing::{
-        messages::{GatewayHello, GatewayId},
-        table::ServiceKey,
-        traffic::{RecentTotals, RecentTraffic, TrialKey, TrialReport, TrialTraffic},
-    },
+use swell_values::{
+    ids::{GatewayId, PipelineName},
+    service::ServiceKey,
+};
+use swell_wire::routing::{
+    messages::GatewayHello,
+    traffic::{RecentTotals, RecentTraffic, TrialKey, TrialReport, TrialTraffic},
 };
 
 /// Age at which a report on a trial no longer counts. Gateways send one each second.
@@ -133,7 +133,7 @@ fn drop_stale<K: Ord, R>(
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use swell_model::{apply::testing::name, ids::RolloutId};
+    use swell_values::{ids::RolloutId, testing::name};
 
     use super::*;
 

@@ -3,17 +3,21 @@
 use futures::channel::mpsc;
 
 use super::*;
-use swell_model::{
-    command::{ClusterAction, EnvironmentAction, FleetAction},
-    interfaces::{LinkClosed, Proposal, Proposer as _},
-    principal::{Principal, Role},
-    routing::{
-        messages::{GatewayId, ServedServices},
-        table::{RouteTable, RoutesHash, ServiceRoute},
-    },
-    wire::PROTOCOL_VERSION,
-};
 use swell_raft::Options;
+use swell_records::{
+    command::ClusterAction,
+    fleet::{EnvironmentAction, FleetAction},
+};
+use swell_values::{
+    ids::GatewayId,
+    principal::{Principal, Role},
+    service::ServedServices,
+};
+use swell_wire::{
+    interfaces::{LinkClosed, Proposal, Proposer as _},
+    protocol::PROTOCOL_VERSION,
+    routing::table::{RouteTable, RoutesHash, ServiceRoute},
+};
 
 const WAIT_MAX: Duration = Duration::from_secs(20);
 

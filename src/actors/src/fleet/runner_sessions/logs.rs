@@ -13,7 +13,7 @@ use futures::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use swell_model::build::{
+use swell_wire::build::{
     assignment::AttemptKey,
     messages::{LOG_BATCH_BYTES, LOG_READERS_MAX, LogChunk, ServerToRunner},
 };
@@ -124,7 +124,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use swell_model::{ids::BuildId, units::Timestamp};
+    use swell_values::{ids::BuildId, units::Timestamp};
 
     const ATTEMPT: AttemptKey = (BuildId(1), 1);
 

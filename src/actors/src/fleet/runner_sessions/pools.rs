@@ -8,16 +8,14 @@ use std::{
 };
 
 use crate::fleet::runner_liveness::RunnerLiveness;
-use swell_model::{
-    build::{
-        messages::PoolAdvice,
-        pool::advise_pools,
-        queue::{is_queue_held, scheduler_input},
-    },
-    ids::RunnerName,
-    tables::TablesError,
-};
 use swell_raft::View;
+use swell_records::tables::TablesError;
+use swell_rules::build::{
+    pool::advise_pools,
+    queue::{is_queue_held, scheduler_input},
+};
+use swell_values::ids::RunnerName;
+use swell_wire::build::messages::PoolAdvice;
 
 /// Age at which the advice is recomputed.
 const KEPT_FOR: Duration = Duration::from_secs(2);

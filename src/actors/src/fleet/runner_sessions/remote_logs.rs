@@ -13,8 +13,8 @@ use tokio_util::{
     io::StreamReader,
 };
 
-use swell_model::build::{assignment::AttemptKey, messages::LogChunk};
 use swell_peers::{Channel, Method, Peers, no_bytes};
+use swell_wire::build::{assignment::AttemptKey, messages::LogChunk};
 
 /// Requests the log of an attempt from a byte offset. Chunks follow the response, each prefixed by
 /// its length in four bytes.

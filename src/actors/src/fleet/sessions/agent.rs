@@ -26,25 +26,29 @@ use crate::{
     },
     supervision::lease::Lease,
 };
-use swell_model::{
-    command::FleetAction,
-    digest::Digest,
-    event::Subject,
+use swell_projections::flags::SentFlags;
+use swell_records::{
     fleet::{
-        ReturningAgent, TargetInfo,
+        FleetAction, TargetInfo,
         observation::{AssignedBy, ReportsHash},
         outdated::Machine,
     },
-    ids::{AgentId, DeploymentId, TargetName},
-    interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
-    principal::{Principal, Role},
     rejection::Rejection,
-    rollout::assignment::StateVersion,
-    task::messages::AssignedTask,
-    units::Millis,
-    wire::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent, awaits_upgrade},
 };
-use swell_projections::flags::SentFlags;
+use swell_rules::fleet::ReturningAgent;
+use swell_values::{
+    digest::Digest,
+    ids::{AgentId, DeploymentId, TargetName},
+    principal::{Principal, Role},
+    subject::Subject,
+    units::Millis,
+};
+use swell_wire::{
+    desired::StateVersion,
+    interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
+    protocol::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent, awaits_upgrade},
+    task::messages::AssignedTask,
+};
 
 /// Maximum number of sessions that are being opened concurrently. Further ones wait.
 pub(super) const OPENING_MAX: usize = 256;

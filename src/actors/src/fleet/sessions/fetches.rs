@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::view::Projections;
-use swell_model::distribution::{FetchReport, Ledger};
+use swell_wire::distribution::{FetchReport, Ledger};
 
 /// Maximum number of reports used from one message, and of machines in each list of a report.
 const LISTED_MAX: usize = 64;

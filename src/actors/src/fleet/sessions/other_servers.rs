@@ -26,12 +26,12 @@ use crate::{
     mesh::{Mesh, for_each_member},
     supervision::lease::Lease,
 };
-use swell_model::{
+use swell_peers::Peers;
+use swell_values::ids::{AgentId, PipelineName, RolloutId, RunnerName};
+use swell_wire::{
     distribution::Spread,
-    ids::{AgentId, PipelineName, RolloutId, RunnerName},
     routing::traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
 };
-use swell_peers::Peers;
 
 /// Interval at which another server's status is polled. It is the longest delay that the polling
 /// adds to a departure.

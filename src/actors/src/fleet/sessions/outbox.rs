@@ -9,7 +9,8 @@ use std::sync::{
 use tokio::sync::Notify;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use swell_model::{service_logs::LogRequest, units::Millis, wire::Refusal};
+use swell_values::units::Millis;
+use swell_wire::{protocol::Refusal, service_logs::LogRequest};
 
 /// Maximum number of log requests that wait to be sent to one agent.
 const LOG_REQUESTS_MAX: usize = 64;

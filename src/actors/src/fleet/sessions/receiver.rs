@@ -11,14 +11,10 @@ use crate::{
     fleet::{disconnect_reason::DisconnectReason, session_bounds::bound_reports},
     supervision::supervise::blocking,
 };
-use swell_model::{
-    fleet::{
-        ReturningAgent,
-        observation::{Report, ReportOrigin},
-    },
-    ids::AgentId,
-    wire::AgentToServer,
-};
+use swell_records::fleet::observation::{Report, ReportOrigin};
+use swell_rules::fleet::ReturningAgent;
+use swell_values::ids::AgentId;
+use swell_wire::protocol::AgentToServer;
 
 /// Maximum number of an agent's messages that are not applied yet. At this limit, the session stops
 /// reading from the agent.

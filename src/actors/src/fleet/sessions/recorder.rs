@@ -7,14 +7,13 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::table::{SessionTable, TICK};
 use crate::supervision::supervise::blocking;
-use swell_model::{
-    command::FleetAction,
-    fleet::connected_to,
-    interfaces::{Proposal, ProposeError, Proposer},
-    principal::Principal,
+use swell_raft::Node;
+use swell_records::{
+    fleet::{FleetAction, connected_to},
     tables::TablesError,
 };
-use swell_raft::Node;
+use swell_values::principal::Principal;
+use swell_wire::interfaces::{Proposal, ProposeError, Proposer};
 
 /// Minimum interval between two commands that record presence.
 const PRESENCE_EVERY: Duration = Duration::from_secs(1);

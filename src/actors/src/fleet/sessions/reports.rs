@@ -22,15 +22,17 @@ use super::{
     trim::trim_output,
 };
 use swell_artifacts::store::ContentStore;
-use swell_model::{
-    command::FleetAction,
-    fleet::observation::{Report, ReportOrigin, TargetReports},
-    ids::DeploymentId,
-    interfaces::{Proposal, ProposeError, Proposer},
-    principal::Principal,
+use swell_records::{
+    fleet::{
+        FleetAction,
+        observation::{Report, ReportOrigin, TargetReports},
+    },
     rejection::Rejection,
-    units::Millis,
-    wire::Refusal,
+};
+use swell_values::{ids::DeploymentId, principal::Principal, units::Millis};
+use swell_wire::{
+    interfaces::{Proposal, ProposeError, Proposer},
+    protocol::Refusal,
 };
 
 /// Minimum interval between two commands. Reports accumulate in between.
@@ -394,12 +396,11 @@ mod tests {
 
     use super::*;
     use swell_artifacts::store::{Embedded, EmbeddedOptions};
-    use swell_model::{
+    use swell_records::{
         command::Outcome,
-        event::{EventSeq, Subject},
         fleet::observation::{Progress, TargetFailure},
-        ids::AgentId,
     };
+    use swell_values::{event_seq::EventSeq, ids::AgentId, subject::Subject};
 
     fn message(
         target: u32,

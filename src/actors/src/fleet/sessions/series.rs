@@ -5,10 +5,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
-use swell_model::{
-    ids::{RolloutId, ServiceName},
-    routing::traffic::{SeriesKey, SeriesPoint},
-};
+use swell_values::ids::{RolloutId, ServiceName};
+use swell_wire::routing::traffic::{SeriesKey, SeriesPoint};
 
 type Points = BTreeMap<(ServiceName, Option<String>), Vec<SeriesPoint>>;
 

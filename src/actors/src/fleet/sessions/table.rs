@@ -16,11 +16,9 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use super::outbox::{End, Outbox};
-use swell_model::{
-    fleet::TARGET_GRACE,
-    ids::AgentId,
-    wire::{HEARTBEAT_EVERY, SILENCE_MAX},
-};
+use swell_records::fleet::TARGET_GRACE;
+use swell_values::ids::AgentId;
+use swell_wire::protocol::{HEARTBEAT_EVERY, SILENCE_MAX};
 
 const SHARDS: usize = 8;
 

@@ -10,30 +10,33 @@ use tokio::time::timeout;
 
 use super::*;
 use swell_artifacts::store::{Embedded, EmbeddedOptions};
-use swell_model::{
-    apply::testing::{info, name},
-    command::{Action, ClusterAction, EnvironmentAction, FleetAction, Outcome},
-    digest::Digest,
+use swell_raft::Options;
+use swell_records::{
+    command::{Action, ClusterAction, Outcome},
     fleet::{
-        PortRange, Target, TargetInfo, connected,
+        EnvironmentAction, FleetAction, PortRange, Target, TargetInfo, connected,
         observation::{
             Observation, Progress, Report, ReportOrigin, ReportsHash, TargetReports,
             observation_key,
         },
     },
-    ids::{AgentId, DeploymentId, PipelineName},
-    interfaces::{LinkClosed, Proposal, ProposeError, Proposer as _},
-    principal::{Principal, Role},
     rejection::Rejection,
-    rollout::assignment::{DesiredTarget, StateVersion},
-    routing::{
-        messages::{GatewayId, ServedServices},
-        table::{RoutesHash, ServiceRoute},
-    },
     tables::{ReadTables, Scan, key},
-    wire::{AgentHello, PROTOCOL_VERSION, Refusal},
 };
-use swell_raft::Options;
+use swell_rules::testing::info;
+use swell_values::{
+    digest::Digest,
+    ids::{AgentId, DeploymentId, GatewayId, PipelineName},
+    principal::{Principal, Role},
+    service::ServedServices,
+    testing::name,
+};
+use swell_wire::{
+    desired::{DesiredTarget, StateVersion},
+    interfaces::{LinkClosed, Proposal, ProposeError, Proposer as _},
+    protocol::{AgentHello, PROTOCOL_VERSION, Refusal},
+    routing::table::{RoutesHash, ServiceRoute},
+};
 
 const WAIT_MAX: Duration = Duration::from_secs(20);
 

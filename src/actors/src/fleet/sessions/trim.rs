@@ -2,7 +2,7 @@
 //! the report, and the complete output goes to the content store.
 
 use swell_artifacts::store::{ContentStore, stream_of};
-use swell_model::fleet::observation::{FAILURE_OUTPUT_BYTES_MAX, Report};
+use swell_records::fleet::observation::{FAILURE_OUTPUT_BYTES_MAX, Report};
 
 /// Cuts a long output in `report` down to its end. If the content store fails, the rest of the
 /// output is lost, but the report is still recorded.

@@ -7,7 +7,6 @@ use tokio::sync::watch;
 
 use super::table::SessionTable;
 use crate::supervision::supervise::blocking;
-use swell_model::{change::AppliedBatch, distribution::DistributionPlan, tables::TablesError};
 use swell_projections::{
     assignments::Assignments,
     distribution::{Distribution, Fleet},
@@ -18,6 +17,8 @@ use swell_projections::{
     tasks::Tasks,
 };
 use swell_raft::{FeedItem, Node, View};
+use swell_records::{change::AppliedBatch, tables::TablesError};
+use swell_wire::distribution::DistributionPlan;
 
 /// The projections that sessions read, as of one log index.
 #[derive(Default)]

@@ -18,20 +18,23 @@ use swell_artifacts::{
     },
     store::{Embedded, EmbeddedOptions},
 };
-use swell_model::{
+use swell_raft::Options;
+use swell_records::{
     archive::{ArchiveKind, segments_of},
-    build::{Cause, Resources},
-    command::{BuildAction, PipelineAction},
-    digest::Digest,
-    event::{DataKey, Event, EventKind, EventSeq, Subject, follow_chain},
-    ids::BuildId,
-    interfaces::{Proposal, Proposer},
-    pipeline::{Retention, Source},
-    principal::{Principal, Role},
+    build::{BuildAction, Cause, Resources},
+    event::{DataKey, Event, EventKind, follow_chain},
+    pipeline::{PipelineAction, Retention, Source},
     tables::{SCAN_RECORDS_MAX, Scan},
+};
+use swell_values::{
+    digest::Digest,
+    event_seq::EventSeq,
+    ids::BuildId,
+    principal::{Principal, Role},
+    subject::Subject,
     units::Millis,
 };
-use swell_raft::Options;
+use swell_wire::interfaces::{Proposal, Proposer};
 
 const SOON: Duration = Duration::from_secs(20);
 const DIR: &str = "SWELL_TEST_ARCHIVER_DIR";

@@ -6,18 +6,18 @@ use std::{sync::Arc, time::Duration};
 use super::gates::GateTasks;
 use crate::{fleet::sessions::series::BakeSeries, reconcile::leader_context::LeaderContext};
 use swell_artifacts::store::stream_of;
-use swell_model::{
-    command::RolloutAction,
-    digest::Digest,
-    interfaces::SessionSink as _,
-    rollout::{
-        Deployment, Evidence, RolloutHead, Stage, TrafficEvidence,
-        checks::{GatewaySilence, Readings, TrafficReading, assess, next_check},
-        deployment_key,
-    },
-    routing::traffic::{SeriesPoint, TrialKey},
+use swell_records::{
+    rollout::{Deployment, Evidence, RolloutAction, RolloutHead, TrafficEvidence, deployment_key},
     tables::{ReadTables as _, TablesError},
-    units::Millis,
+};
+use swell_rules::rollout::{
+    Stage,
+    checks::{GatewaySilence, Readings, TrafficReading, assess, next_check},
+};
+use swell_values::{digest::Digest, units::Millis};
+use swell_wire::{
+    interfaces::SessionSink as _,
+    routing::traffic::{SeriesPoint, TrialKey},
 };
 
 /// Interval between readings. It is half the interval between a gateway's reports, so that no

@@ -9,22 +9,21 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::reconcile::leader_context::LeaderContext;
 use swell_analysis::Weight;
-use swell_model::{
-    interfaces::{GateClient, QueryError},
-    pipeline_file,
+use swell_records::{
+    gate::Gate,
     release::{Release, release_key},
-    rollout::{
-        Gate, Rollout, RolloutHead,
-        checks::{
-            GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times,
-            query_interval,
-        },
-        instances,
-    },
-    routing::table::ServiceKey,
+    rollout::{QueryError, Rollout, RolloutHead},
     tables::{ReadTables as _, TablesError},
-    units::Millis,
 };
+use swell_rules::{
+    instances,
+    rollout::checks::{
+        GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times,
+        query_interval,
+    },
+};
+use swell_values::{service::ServiceKey, units::Millis};
+use swell_wire::interfaces::GateClient;
 
 /// Delay before a comparison is tried again.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
@@ -148,7 +147,7 @@ async fn check(
 
 async fn poll(
     client: Arc<dyn GateClient>,
-    gate: pipeline_file::Gate,
+    gate: swell_pipeline_file::Gate,
     query: String,
     interval: Millis,
     latest: Latest,

@@ -1,7 +1,7 @@
 //! Tests of several instances of a service, of services that come and go within a release, and of
 //! who has a data directory open.
 
-use swell_model::apply::testing::name;
+use swell_values::testing::name;
 
 use super::*;
 

@@ -2,7 +2,7 @@
 //! mirrors.
 
 use super::*;
-use swell_model::pipeline_file::PipelineFile;
+use swell_pipeline_file::PipelineFile;
 
 /// Paths with their contents.
 type Files<'f> = &'f [(&'f str, &'f str)];

@@ -26,7 +26,7 @@ use crate::{
     split::tally::Tally,
     transport::outgoing::Outgoing,
 };
-use swell_model::routing::table::ServiceKey;
+use swell_values::service::ServiceKey;
 
 /// Sends a request to one instance after another until one answers or another attempt is not safe.
 pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<Answered, OwnAnswer> {

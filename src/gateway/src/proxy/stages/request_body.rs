@@ -70,7 +70,7 @@ mod tests {
 
     use super::*;
     use crate::proxy::testing::{Fixture, bare_outgoing, received};
-    use swell_model::units::ByteSize;
+    use swell_values::units::ByteSize;
 
     async fn prepared(method: Method, message: &str) -> Result<Outgoing, OwnAnswer> {
         let fixture = Fixture::local();

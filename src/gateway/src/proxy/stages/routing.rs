@@ -9,7 +9,7 @@ use crate::{
     proxy::{exchange::Exchange, own_answer::OwnAnswer},
     routes::table::{LiveService, LiveTable},
 };
-use swell_model::rollout::assignment::StateVersion;
+use swell_wire::desired::StateVersion;
 
 /// Returns the listener's pinned service, or else the service of the request's host and path.
 pub fn find_service<B>(

@@ -3,7 +3,7 @@
 use super::*;
 use crate::tests::support::{instance, route, table};
 use std::collections::BTreeMap;
-use swell_model::routing::table::Instance;
+use swell_wire::routing::table::Instance;
 
 fn handle() -> TableHandle {
     TableHandle::new(Place::default(), Default::default(), Arc::default())

@@ -7,7 +7,7 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use swell_model::{
+use swell_records::{
     change::{AppliedBatch, Change},
     cluster::Cluster,
     fleet::{
@@ -16,12 +16,15 @@ use swell_model::{
         lost,
         observation::{Observation, ReadReports, Report},
     },
-    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, ServiceName},
     release::{Release, release_key},
-    rollout::{Deployment, OpenRollout, RolloutHead, assignment::StateVersion},
-    routing::table::ServiceKey,
+    rollout::{Deployment, OpenRollout, RolloutHead},
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, ServiceName},
+    service::ServiceKey,
+};
+use swell_wire::desired::StateVersion;
 
 use super::{Deployed, KnownRollout, Routes, TargetAddress, TrafficPorts};
 use crate::observations::parse_key;

@@ -1,5 +1,8 @@
 //! The commands whose cost is counted, each with the state that it needs.
 
+use swell_records::fleet::outdated::Machine;
+use swell_rules::identity::testing;
+
 use super::*;
 
 pub(super) const COMMANDS: &[(&str, Prepare)] = &[
@@ -114,20 +117,20 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
         .into()
     }),
     ("identity join", |world, _| {
-        world.ok(identities::join_token(1, Role::Agent, identities::uses(1)));
-        identities::join(1, 2, identities::agent("new")).into()
+        world.ok(testing::join_token(1, Role::Agent, testing::uses(1)));
+        testing::join(1, 2, testing::agent("new")).into()
     }),
     ("identity renew", |world, _| {
-        world.ok(identities::join_token(1, Role::Agent, identities::uses(1)));
-        world.ok(identities::join(1, 2, identities::agent("new")));
-        IdentityAction::Renew { token: identities::id(2) }.into()
+        world.ok(testing::join_token(1, Role::Agent, testing::uses(1)));
+        world.ok(testing::join(1, 2, testing::agent("new")));
+        IdentityAction::Renew { token: testing::id(2) }.into()
     }),
     ("build request", |_, _| request(9).into()),
     ("build assign", |world, _| {
         BuildAction::Assign { build: queued(world), runner: name("r1") }.into()
     }),
     ("machine version", |_, _| {
-        let machine = swell_model::fleet::outdated::Machine::Target(0);
+        let machine = Machine::Target(0);
         FleetAction::RecordVersion { machine, is_outdated: true }.into()
     }),
     ("runner drain", |_, _| {
@@ -136,7 +139,7 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
     ("runner removal", |world, _| {
         world.ok(FleetAction::RegisterRunner {
             name: name("spare"),
-            info: swell_model::build::Resources::default().into(),
+            info: swell_records::build::Resources::default().into(),
         });
         FleetAction::RemoveRunner { name: name("spare") }.into()
     }),

@@ -2,15 +2,19 @@
 //! them.
 
 use super::*;
-use swell_model::{
-    apply::testing::{FILE, artifact, commit, evidence},
-    command::{BuildAction, PipelineAction, RolloutAction},
+use swell_pipeline_file::PipelineFile;
+use swell_records::{
+    build::BuildAction,
     fleet::observation::AssignedBy,
-    ids::{ReleaseId, RolloutId},
-    pipeline::{Retention, Source},
-    pipeline_file::PipelineFile,
-    rollout::{Gate, Purpose, Verdict, decide::start_or_reject},
+    gate::Gate,
+    pipeline::{PipelineAction, Retention, Source},
+    rollout::{Purpose, RolloutAction, Verdict},
 };
+use swell_rules::{
+    rollout::decide::start_or_reject,
+    testing::{FILE, artifact, commit, evidence},
+};
+use swell_values::ids::{ReleaseId, RolloutId};
 
 /// The hello of agent `a`, which follows `desired`.
 fn hello_again(desired: &DesiredTarget) -> AgentHello {

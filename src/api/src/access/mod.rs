@@ -1,0 +1,6 @@
+//! Tokens, secrets, protections and certificates.
+
+pub mod certificate;
+pub mod protection;
+pub mod secret;
+pub mod token;

@@ -1,0 +1,415 @@
+//! Sentences about how a release was judged, by its users' requests and by the gates of its
+//! pipeline file. The functions are pure and read no state.
+
+use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Symptom};
+use swell_pipeline_file::{Compare, Judge, Thousandths};
+use swell_records::{
+    event::{DataKey, Event, EventKind},
+    gate::Gate,
+    rollout::{
+        BlownFuse, Evidence, QueryError, QueryResult, Rollout, RolloutHead, Settings,
+        TrafficEvidence, Unsplit, Verdict, VerdictRecord,
+    },
+};
+use swell_values::{
+    ids::ReleaseId,
+    units::{BasisPoints, Millis},
+};
+
+/// The two releases that a sentence compares.
+#[derive(Debug, Clone)]
+pub struct Compared<'a> {
+    pub new: String,
+    pub old: String,
+    /// The rollout's settings, if they are available.
+    pub settings: Option<&'a Settings>,
+}
+
+impl Default for Compared<'_> {
+    fn default() -> Self {
+        Self {
+            new: "the new release".to_owned(),
+            old: "the old release".to_owned(),
+            settings: None,
+        }
+    }
+}
+
+impl<'a> Compared<'a> {
+    /// The release of `rollout`, and the one that was stable when it began.
+    pub fn of(rollout: &'a RolloutHead) -> Self {
+        let named = Self { settings: Some(&rollout.settings), ..Self::with_new(&rollout.release) };
+        Self { old: rollout.stable.as_ref().map_or(named.old, ToString::to_string), ..named }
+    }
+
+    /// Use this when only the new release is known.
+    pub fn with_new(release: &ReleaseId) -> Self {
+        Self { new: release.to_string(), ..Self::default() }
+    }
+}
+
+/// Formats a share from 0 to 1 as `48%` or `0.2%`. Only exactly 0 gives `0%`, and only exactly 1
+/// gives `100%`.
+pub fn percent(share: f64) -> String {
+    match share * 100.0 {
+        percent if percent > 0.0 && percent < 0.1 => "under 0.1%".to_owned(),
+        percent if percent < 10.0 => format!("{}%", (percent * 10.0).round() / 10.0),
+        percent if percent < 100.0 => format!("{}%", percent.round().min(99.0)),
+        _ => "100%".to_owned(),
+    }
+}
+
+/// Microseconds as milliseconds, with one decimal.
+pub fn millis(micros: u64) -> f64 {
+    (micros as f64 / 100.0).round() / 10.0
+}
+
+fn latency(micros: Option<u64>) -> String {
+    match micros.map(millis) {
+        Some(millis) if millis < 10.0 => format!("{millis} ms"),
+        Some(millis) => format!("{millis:.0} ms"),
+        None => "unknown".to_owned(),
+    }
+}
+
+fn requests(count: u64) -> String {
+    if count == 1 { "1 request".to_owned() } else { format!("{count} requests") }
+}
+
+fn share_of(errors: u64, all: u64) -> String {
+    if errors == 0 {
+        String::new()
+    } else {
+        format!(" ({})", percent(errors as f64 / all.max(1) as f64))
+    }
+}
+
+/// Formats failed requests as `11 of 23 requests (48%)`.
+pub fn failed_of(errors: u64, all: u64) -> String {
+    format!("{errors} of {}{}", requests(all), share_of(errors, all))
+}
+
+/// Describes what the judge found in users' requests, with the metrics of both releases.
+pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
+    let Assessment { finding, new, old, has_control, .. } = evidence.assessment;
+    let new_name = &compared.new;
+    let old_name = &compared.old;
+    let when = if has_control { "" } else { " in its last minutes before the switch" };
+    let errors = format!(
+        "{new_name} failed {}, and {old_name} failed {} of {}{}{when}",
+        failed_of(new.errors, new.requests),
+        old.errors,
+        old.requests,
+        share_of(old.errors, old.requests)
+    );
+
+    let times = |figures: Figures| {
+        format!("a median of {} (p99 {})", latency(figures.p50_us), latency(figures.p99_us))
+    };
+    let mut text = match finding {
+        Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => {
+            format!(
+                "{new_name} is slower: it answered in {}, and {old_name} in {}{when}",
+                times(new),
+                times(old)
+            )
+        }
+        Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => errors,
+        Finding::Leaning | Finding::Fine if new.p99_us.and(old.p99_us).is_some() => {
+            format!(
+                "{errors}; their p99 latencies were {} and {}",
+                latency(new.p99_us),
+                latency(old.p99_us)
+            )
+        }
+        Finding::Leaning | Finding::Fine => errors,
+        Finding::TooFewRequests => {
+            let (count, name) = if new.requests < REQUESTS_MIN {
+                (new.requests, new_name)
+            } else {
+                (old.requests, old_name)
+            };
+            format!(
+                "not judged: {} reached {name}, and the judge needs {REQUESTS_MIN} for each release",
+                requests(count)
+            )
+        }
+    };
+
+    if let Some(region) = &evidence.region {
+        text += &format!(", measured in {region}");
+    }
+    if evidence.is_shadow && matches!(finding, Finding::Worse(_) | Finding::Suspect(_)) {
+        let is_decisive = matches!(finding, Finding::Worse(_))
+            || compared
+                .settings
+                .is_some_and(|settings| settings.analysis.judge == Judge::Threshold);
+        let rolls_back =
+            is_decisive && !compared.settings.is_some_and(|settings| settings.irreversible);
+        text += &format!(
+            "; without shadow mode, the rollout would have {}",
+            if rolls_back { "rolled back" } else { "paused" }
+        );
+    }
+    text
+}
+
+/// Explains why a gateway stopped sending traffic to the new release.
+pub fn fuse(
+    BlownFuse { gateway, service }: &BlownFuse,
+    Compared { new, old, .. }: &Compared,
+) -> String {
+    format!(
+        "service {service} of {new} failed many requests in a row, so gateway {gateway} sent all users back to {old}"
+    )
+}
+
+/// Names the gateways that send no measurements. There are `count` of them, and `names` has the
+/// first few.
+pub fn silent_gateways(names: &[String], count: u64) -> String {
+    let more = count.saturating_sub(names.len() as u64);
+    let named =
+        names.join(", ") + &if more > 0 { format!(" and {more} more") } else { String::new() };
+    if count == 1 {
+        format!("gateway {named} sends no measurements")
+    } else {
+        format!("gateways {named} send no measurements")
+    }
+}
+
+/// The result of an HTTP gate: `failed` of `all` requests failed, and the share `success` had to
+/// succeed.
+pub fn http(
+    path: &str,
+    failed: u64,
+    all: u64,
+    success: BasisPoints,
+    last_failure: Option<&str>,
+    new: &str,
+) -> String {
+    if all == 0 {
+        return format!("no instance of {new} could be asked for {path}");
+    }
+    let last = last_failure
+        .map(|failure| format!("; the last failure was: {failure}"))
+        .unwrap_or_default();
+    format!("{new} failed {} for {path}, and {success} must succeed{last}", failed_of(failed, all))
+}
+
+/// Formats the bounds of a gate, such as `above 1 and below 1000`.
+pub fn bounds(below: Option<Thousandths>, above: Option<Thousandths>) -> String {
+    let above = above.map(|bound| format!("above {bound}"));
+    let below = below.map(|bound| format!("below {bound}"));
+    above.into_iter().chain(below).collect::<Vec<_>>().join(" and ")
+}
+
+/// What a gate with `compare` forbids: `higher` or `lower`.
+pub fn forbidden(compare: Compare) -> &'static str {
+    if compare == Compare::NotHigher { "higher" } else { "lower" }
+}
+
+/// The result of a Prometheus gate.
+pub fn query(query: &str, result: &QueryResult, Compared { new, old, .. }: &Compared) -> String {
+    match result {
+        QueryResult::Value { value, below, above } => {
+            format!("`{query}` is {value}, and must be {}", bounds(*below, *above))
+        }
+        QueryResult::Compared { compare, is_worse, new_mean, old_mean, points } => format!(
+            "`{query}` is {}clearly {} for {new} than for {old}: the means of {points} values are {new_mean} and {old_mean}",
+            if *is_worse { "" } else { "not " },
+            forbidden(*compare)
+        ),
+        QueryResult::Unanswered(QueryError::NotConfigured) => {
+            format!(
+                "`{query}` cannot be run, because the leading server lacks the setting `prometheus`"
+            )
+        }
+        QueryResult::Unanswered(QueryError::NoData) => {
+            format!("Prometheus has too little data for `{query}`")
+        }
+        QueryResult::Unanswered(QueryError::Ambiguous) => {
+            format!("`{query}` gives several values, and a gate needs one number")
+        }
+        QueryResult::Unanswered(QueryError::Failed(why)) => {
+            format!("Prometheus failed to answer `{query}`: {why}")
+        }
+    }
+}
+
+/// The hint for the evidence that stopped `rollout`. Returns `None` for evidence about targets,
+/// because target failures have their own hints.
+pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
+    let logs = format!("`swell logs {} --env {}`", rollout.pipeline, rollout.environment);
+    Some(match evidence {
+        Evidence::Traffic(traffic) => match traffic.assessment.finding {
+            Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => {
+                format!("look for the errors of service {} with {logs}", traffic.service)
+            }
+            Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => format!(
+                "find out what slows service {} down; if that is expected, raise `analysis.p99` in the pipeline file",
+                traffic.service
+            ),
+            Finding::TooFewRequests => "send more requests, or raise `bake` or `traffic` in the pipeline file".to_owned(),
+            Finding::Leaning | Finding::Fine => return None,
+        },
+        Evidence::Fuse(fuse) => format!("look for the errors of service {} with {logs}", fuse.service),
+        Evidence::GatewaysSilent { .. } => {
+            "start or reconnect the gateway, or remove it with `swell gateway rm NAME`; after a minute away, a bake can pass without it"
+                .to_owned()
+        }
+        Evidence::Http { .. } => format!("check the gate's path in the pipeline file, and the service's output with {logs}"),
+        Evidence::Query { result: QueryResult::Unanswered(error), .. } => match error {
+            QueryError::NotConfigured => "set `prometheus` to the address of Prometheus on every server, and restart them",
+            QueryError::NoData => {
+                "check that Prometheus scrapes the instances; /v1/discovery/prometheus lists them with their labels"
+            }
+            QueryError::Ambiguous => "wrap the query in an aggregation, such as `max(…)` or `sum(…)`",
+            QueryError::Failed(_) => "check the query, and that the servers can reach the address in their setting `prometheus`",
+        }
+        .to_owned(),
+        Evidence::Query { .. } => "look at the query's graph in Prometheus; correct the release, or else the gate".to_owned(),
+        Evidence::Task { run, .. } => format!("read its whole output with `swell task logs {}`", (*run)?),
+        Evidence::Converged { .. }
+        | Evidence::Baked { .. }
+        | Evidence::TooManyFailures { .. }
+        | Evidence::NoneHealthy { .. }
+        | Evidence::UnavailabilityExhausted { .. }
+        | Evidence::Promoted { .. } => return None,
+    })
+}
+
+/// The checks that a rollout waits for, as a phrase that follows "waits for".
+pub fn awaited(gates: &[Gate]) -> String {
+    let name = |gate: &Gate| match gate {
+        Gate::Analysis => "the analysis of traffic".to_owned(),
+        Gate::Http(place) => format!("gate {} (HTTP)", u32::from(*place) + 1),
+        Gate::Prometheus(place) => format!("gate {} (Prometheus)", u32::from(*place) + 1),
+        Gate::Command(place) => format!("gate {} (command)", u32::from(*place) + 1),
+        Gate::Before | Gate::After => format!("the {} task", gate.name()),
+        Gate::Convergence | Gate::Check | Gate::Bake => format!("the {}", gate.name()),
+    };
+    format!("the verdict of {}", gates.iter().map(name).collect::<Vec<_>>().join(" and "))
+}
+
+/// Explains why bakes with these settings do not judge traffic, as a clause that follows "because".
+/// Returns `None` if traffic is judged, and for a rollback.
+pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
+    Some(match settings.unsplit {
+        Some(Unsplit::Rollback) => return None,
+        Some(Unsplit::Detached) => {
+            "the first deploy after a restore has no release to compare with"
+        }
+        Some(Unsplit::FirstDeploy) => "a first deploy has no release to compare with",
+        Some(Unsplit::SameRelease) => "the environment already runs that release",
+        Some(Unsplit::Rolling) => "the strategy `rolling` splits no traffic",
+        Some(Unsplit::NoHttp) => "none of its services has an HTTP probe or a port named `http`",
+        Some(Unsplit::InPlace) => {
+            "its HTTP services start in place or have fixed ports, so two releases cannot run side by side"
+        }
+        Some(Unsplit::OldRelease) => {
+            "the old release has none of its HTTP services in a form that can run beside it"
+        }
+        None if settings.bake == Millis(0) => "its bake is 0s",
+        None => return None,
+    })
+}
+
+/// Says what was not judged in `rollout`, and why. Returns `None` if nothing was skipped.
+pub fn not_judged(rollout: &Rollout) -> Option<String> {
+    let release = &rollout.release;
+    let mut parts = Vec::new();
+    parts.extend(
+        unjudged_because(&rollout.settings)
+            .map(|why| format!("{release} was not judged by its traffic, because {why}")),
+    );
+
+    let is_passed =
+        |record: &&VerdictRecord| (record.gate, record.verdict) == (Gate::Analysis, Verdict::Pass);
+    let bakes: Vec<&Evidence> =
+        rollout.verdicts.iter().filter(is_passed).map(|record| &record.evidence).collect();
+    let of_bakes = |count: usize| match bakes.len() {
+        1 => "its bake".to_owned(),
+        all => format!("{count} of {all} bakes"),
+    };
+    let too_few = bakes.iter().filter_map(|evidence| match evidence {
+        Evidence::Traffic(traffic) if traffic.assessment.finding == Finding::TooFewRequests => {
+            Some(traffic.assessment)
+        }
+        _ => None,
+    });
+
+    let too_few: Vec<u64> =
+        too_few.map(|assessment| assessment.new.requests.min(assessment.old.requests)).collect();
+    if let Some(most) = too_few.iter().max() {
+        parts.push(format!(
+            "{release} was not judged in {}, because of too few requests: a release got at most {most}, and the judge needs \
+             {REQUESTS_MIN}",
+            of_bakes(too_few.len())
+        ));
+    }
+
+    if let count @ 1.. =
+        bakes.iter().filter(|evidence| matches!(evidence, Evidence::GatewaysSilent { .. })).count()
+    {
+        parts.push(format!(
+            "{release} was not judged in {}, because a gateway sent no measurements",
+            of_bakes(count)
+        ));
+    }
+
+    let promoted = rollout.verdicts.iter().filter(|record| record.verdict == Verdict::Overridden);
+    let mut promoted: Vec<String> = promoted
+        .map(|record| format!("the {} of wave {}", record.gate.name(), record.wave + 1))
+        .collect();
+    promoted.dedup();
+    if !promoted.is_empty() {
+        parts.push(format!(
+            "{release} did not have to pass {}, because a person promoted it",
+            promoted.join(" and ")
+        ));
+    }
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+/// Renders the events about traffic, and those whose reason is the evidence of a check.
+pub fn event_sentence(event: &Event) -> Option<String> {
+    let data = |key| event.data.get(&key).map_or("", String::as_str);
+    let number = |key| data(key).parse::<u64>().unwrap_or_default();
+    let count = requests(number(DataKey::Requests));
+    let failed = failed_of(number(DataKey::Failed), number(DataKey::Requests));
+    let pipeline = data(DataKey::Pipeline);
+    let release = data(DataKey::Release);
+    let traffic = data(DataKey::Traffic);
+    Some(match (event.kind, data(DataKey::Reason)) {
+        (EventKind::RolloutTrafficShifted, _) => format!("{release} has {traffic} of the traffic"),
+        (EventKind::EnvironmentWarmTimeEnded, _) => format!("{release} is no longer kept warm"),
+        (EventKind::EnvironmentRequestsFailing, _) => {
+            format!("{pipeline} failed {failed} in the last minute")
+        }
+        (EventKind::EnvironmentRequestsRecovered, _) => {
+            format!("{pipeline} no longer fails its users")
+        }
+        (_, "more-errors") => {
+            format!("the new release failed {failed}, a larger share than the old release")
+        }
+        (_, "slower") => {
+            format!("the new release answered {count} more slowly than the old release")
+        }
+        (_, "not-judged") => format!("not judged: {count} reached the new release"),
+        (_, "no-worse") => {
+            format!("the new release failed {failed}, and was not found worse than the old release")
+        }
+        (_, "fuse-blown") => format!(
+            "service {} of the new release failed many requests in a row at gateway {}",
+            data(DataKey::Service),
+            data(DataKey::Gateway)
+        ),
+        (_, "gateways-silent") => {
+            format!("no measurements come from gateway {}", data(DataKey::Gateway))
+        }
+        (_, "http-checked") => format!("the new release failed {failed} of an HTTP gate"),
+        (_, "query-unanswered") => "the query of a Prometheus gate gave no number".to_owned(),
+        (_, "query-answered") => "Prometheus answered the query of a gate".to_owned(),
+        _ => return None,
+    })
+}

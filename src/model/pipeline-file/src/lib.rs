@@ -1,0 +1,46 @@
+//! `swell.toml`: how a repository is built, run and rolled out.
+//!
+//! - [`PipelineFile::parse`] parses a text and reports all of its problems at once.
+//! - [`PathFilter`] decides whether a push is built.
+//! - [`expand`] replaces `${…}` on a target.
+//! - [`json_schema`] returns the published schema.
+
+mod analysis;
+mod build;
+mod check;
+mod command;
+mod deploy;
+mod destination;
+mod diagnostic;
+mod file;
+mod gates;
+mod health;
+mod interpolate;
+mod parse;
+pub mod paths;
+mod quantities;
+mod read;
+mod schema;
+mod service;
+mod settings;
+mod task;
+#[cfg(test)]
+mod tests;
+mod written_forms;
+
+pub use self::{
+    analysis::{Analysis, AnalysisMode, Inconclusive, Judge, Sticky},
+    build::{Build, Cache, Image, Network, Package, Test},
+    deploy::{Deploy, Order, Rollback, Spread, Strategy, WAVES_MAX},
+    destination::{DESTINATIONS_MAX, Destination, HOST_BYTES_MAX, is_host_name},
+    diagnostic::{Diagnostic, render_all},
+    file::{CACHES_MAX, FILE_BYTES_MAX, PipelineFile},
+    gates::{Compare, Gate, OnFailure},
+    health::{Health, Probe},
+    interpolate::{InterpolationError, Variable, expand, variables},
+    paths::PathFilter,
+    quantities::Thousandths,
+    schema::json_schema,
+    service::{INSTANCES_MAX, Limits, Port, SecretUse, Service, Signal, Start, Stop},
+    task::{EnvironmentSettings, Task},
+};

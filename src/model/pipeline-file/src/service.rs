@@ -1,0 +1,455 @@
+//! The section `[service.NAME]`, which defines a long-running process of a release.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use swell_values::{
+    ids::PortName,
+    image::{Image, ImageName},
+    units::{ByteSize, Millis},
+};
+
+use crate::{
+    Health, Probe, Thousandths,
+    build::{SECRETS_MAX, VariableName, read_env, read_secret_name},
+    command::read_command,
+    quantities::exact_size_if_any,
+    read::Value,
+    written_forms,
+};
+
+/// Maximum number of ports per service.
+const PORTS_MAX: usize = 32;
+/// Maximum number of labels in a service's `select`.
+const LABELS_MAX: usize = 32;
+
+/// Maximum value of `instances`.
+pub const INSTANCES_MAX: u64 = 1000;
+
+/// Maximum number of data directories per service.
+const DATA_MAX: usize = 32;
+/// Maximum length of a data directory's path, in bytes.
+const FOLDER_BYTES_MAX: usize = 512;
+
+/// A long-running process of the release, which runs on the targets of an environment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(deny_unknown_fields)]
+pub struct Service {
+    /// The program and its arguments. The program's path is relative to the release's directory.
+    /// `${…}` is expanded. With `image`, you can omit `command` to run the image's entry point.
+    pub command: Vec<String>,
+    /// An imported OCI image, by name or by `sha256:` digest, that the service uses as its root
+    /// file system. Default: the target's own system.
+    #[schemars(with = "String")]
+    pub image: Option<ImageName>,
+    /// The image that `image` referred to when the release was created. A pipeline file cannot set
+    /// this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub pinned: Option<Arc<Image>>,
+    /// Labels that a target must have to run the service. Default: every target of the environment
+    /// runs it.
+    pub select: BTreeMap<String, String>,
+    /// Number of instances (1 to 1000), spread evenly over zones and targets. A target runs up to
+    /// 32 of them, or one if the service has `data` or a fixed port. Default: one on each target
+    /// that matches `select`.
+    #[schemars(with = "u32")]
+    pub instances: Option<u32>,
+    /// The ports that the service listens on, by name.
+    #[schemars(with = "BTreeMap<String, Port>")]
+    pub ports: BTreeMap<PortName, Port>,
+    /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for a
+    /// service with `data` or a fixed port, otherwise "beside". With "beside", the program must
+    /// share its data directories, and a fixed port (SO_REUSEPORT).
+    pub start: Start,
+    /// Environment variables. `${…}` is expanded.
+    pub env: BTreeMap<String, String>,
+    /// Environment variables that are set from secrets. Give a secret's name to get its value, or
+    /// `{ file = … }` to get the path of a file that contains the value.
+    pub secrets: BTreeMap<String, SecretUse>,
+    /// The user that runs the service. The target must grant this user to the pipeline. Default: a
+    /// dedicated user of the pipeline in each environment.
+    #[schemars(with = "String")]
+    pub user: Option<String>,
+    /// Directories that the service can write to, and that are kept across releases. A relative
+    /// path is below `${data}`. An absolute path needs a grant on the target.
+    pub data: Vec<String>,
+    /// Limits on memory, CPU, files and processes.
+    pub limits: Limits,
+    /// The service's health check. Without a probe, the service is healthy while it runs.
+    pub health: Health,
+    /// Settings for stopping an instance.
+    pub stop: Stop,
+}
+
+impl Default for Service {
+    fn default() -> Self {
+        Self {
+            command: Vec::new(),
+            image: None,
+            pinned: None,
+            select: BTreeMap::new(),
+            instances: None,
+            ports: BTreeMap::new(),
+            start: Start::Beside,
+            env: BTreeMap::new(),
+            secrets: BTreeMap::new(),
+            user: None,
+            data: Vec::new(),
+            limits: Limits::default(),
+            health: Health::default(),
+            stop: Stop::default(),
+        }
+    }
+}
+
+impl Service {
+    /// The port on which the service takes traffic. This is the port named `http`, or else the
+    /// health probe's port, or else the service's only port.
+    pub fn traffic_port(&self) -> Option<&PortName> {
+        let http = self.ports.keys().find(|port| port.as_str() == "http");
+        let only = if self.ports.len() == 1 { self.ports.keys().next() } else { None };
+        http.or(self.health.port.as_ref()).or(only)
+    }
+
+    /// Whether the service has an HTTP probe or a port named `http`.
+    pub fn speaks_http(&self) -> bool {
+        matches!(self.health.probe(), Probe::Http { .. })
+            || self.ports.keys().any(|port| port.as_str() == "http")
+    }
+
+    /// Whether a data directory of this service is, contains or is inside one of `other`.
+    pub fn shares_data(&self, other: &Self) -> bool {
+        let path = |entry: &String| Path::new("data").join(entry);
+        let overlaps = |own: PathBuf| {
+            other
+                .data
+                .iter()
+                .map(path)
+                .any(|theirs| own.starts_with(&theirs) || theirs.starts_with(&own))
+        };
+        self.data.iter().map(path).any(overlaps)
+    }
+
+    /// Whether a gateway can split the service's traffic. The service must speak HTTP, and two of
+    /// its instances must be able to run on one target, each with its own ports.
+    pub fn can_be_split(&self) -> bool {
+        self.speaks_http()
+            && self.start == Start::Beside
+            && self.ports.values().all(|port| *port == Port::Auto)
+    }
+
+    pub(super) fn read(value: Value<'_>) -> Option<Self> {
+        let section = value.section()?;
+        let image = section.opt("image", |value| value.parsed::<ImageName>(r#""python:3.13""#));
+        let select =
+            section.opt("select", |value| value.entries::<String>(LABELS_MAX)).unwrap_or_default();
+        let ports =
+            section.opt("ports", |value| value.entries::<PortName>(PORTS_MAX)).unwrap_or_default();
+        let ports: BTreeMap<_, _> = ports
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, Port::read(&value)?)))
+            .collect();
+        let is_fixed = ports.values().any(|port| matches!(port, Port::Fixed(_)));
+        let data = section.or("data", Vec::new(), read_folders);
+        let start = if is_fixed || !data.is_empty() { Start::InPlace } else { Start::Beside };
+        let starts = [("beside", Start::Beside), ("in-place", Start::InPlace)];
+        let secrets = section
+            .opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX))
+            .unwrap_or_default();
+        let drain = if ports.is_empty() { Millis(0) } else { Stop::default().drain };
+
+        let mut service = Self {
+            command: section.or("command", Vec::new(), |value| read_command(&value)),
+            start: section.or("start", start, |value| value.word(&starts)),
+            env: read_env(&section),
+            secrets: secrets
+                .into_iter()
+                .filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?)))
+                .collect(),
+            user: section.opt("user", read_user),
+            data,
+            limits: section.or("limits", Limits::default(), Limits::read),
+            health: section.or("health", Health::default(), Health::read),
+            stop: section
+                .or("stop", Stop { drain, ..Stop::default() }, |value| Stop::read(value, drain)),
+            image: image.filter(|name| name.as_str() != "host"),
+            pinned: None,
+            select: select
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value.any_text()?)))
+                .collect(),
+            instances: section
+                .opt("instances", |value| value.integer(1, INSTANCES_MAX))
+                .map(|count| count as u32),
+            ports,
+        };
+
+        if service.health.http.is_some()
+            && service.health.port.is_none()
+            && service.ports.len() == 1
+        {
+            service.health.port = service.ports.keys().next().cloned();
+        }
+        section.finish();
+        Some(service)
+    }
+}
+
+/// A port that a service listens on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "PortAsWritten", into = "PortAsWritten")]
+pub enum Port {
+    /// One of two ports that each target leases to the service, so that a new instance can start
+    /// beside the old one.
+    Auto,
+    /// A fixed port number, from 1 to 65535.
+    Fixed(u16),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum PortAsWritten {
+    Number(u16),
+    Word(String),
+}
+
+impl TryFrom<PortAsWritten> for Port {
+    type Error = String;
+
+    fn try_from(written: PortAsWritten) -> Result<Self, String> {
+        match written {
+            PortAsWritten::Number(number) if number > 0 => Ok(Self::Fixed(number)),
+            PortAsWritten::Word(word) if word == "auto" => Ok(Self::Auto),
+            _ => Err("a port is \"auto\" or a number from 1 to 65535".to_owned()),
+        }
+    }
+}
+
+impl From<Port> for PortAsWritten {
+    fn from(port: Port) -> Self {
+        match port {
+            Port::Auto => Self::Word("auto".to_owned()),
+            Port::Fixed(number) => Self::Number(number),
+        }
+    }
+}
+
+impl Port {
+    fn read(value: &Value<'_>) -> Option<Self> {
+        if value.is_text() {
+            value.word(&[("auto", Self::Auto)])
+        } else {
+            value.integer(1, 65535).map(|number| Self::Fixed(number as u16))
+        }
+    }
+}
+
+/// Order in which a new instance replaces the old one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Start {
+    /// The new instance starts beside the old one, which stops once the new one is healthy.
+    Beside,
+    /// The old instance stops before the new one starts.
+    InPlace,
+}
+
+/// How a service receives a secret through an environment variable.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "SecretAsWritten", into = "SecretAsWritten")]
+pub enum SecretUse {
+    /// The variable holds the value of the secret with this name.
+    Value(String),
+    /// The variable holds the path of a file that contains the secret with this name.
+    File(String),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum SecretAsWritten {
+    Name(String),
+    File { file: String },
+}
+
+impl From<SecretAsWritten> for SecretUse {
+    fn from(written: SecretAsWritten) -> Self {
+        match written {
+            SecretAsWritten::Name(name) => Self::Value(name),
+            SecretAsWritten::File { file } => Self::File(file),
+        }
+    }
+}
+
+impl From<SecretUse> for SecretAsWritten {
+    fn from(secret: SecretUse) -> Self {
+        match secret {
+            SecretUse::Value(name) => Self::Name(name),
+            SecretUse::File(file) => Self::File { file },
+        }
+    }
+}
+
+impl SecretUse {
+    pub(super) fn read(value: &Value<'_>) -> Option<Self> {
+        if !value.is_table() {
+            return read_secret_name(value).map(Self::Value);
+        }
+        let section = value.section()?;
+        let name = section.required("file", r#""tls_key""#, |value| read_secret_name(&value));
+        section.finish();
+        Some(Self::File(name))
+    }
+
+    /// The name of the secret.
+    pub fn name(&self) -> &str {
+        match self {
+            SecretUse::Value(name) | SecretUse::File(name) => name,
+        }
+    }
+}
+
+/// Resource limits of a service. If a limit is not set, the service can use as much of that
+/// resource as the target has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
+#[serde(default)]
+#[schemars(deny_unknown_fields)]
+pub struct Limits {
+    /// Maximum memory, such as "2GiB" (4MiB to 16TiB).
+    #[serde(with = "exact_size_if_any")]
+    #[schemars(with = "written_forms::SizeText")]
+    pub memory: Option<ByteSize>,
+    /// Maximum number of CPUs, such as 2.0 (0.01 to 1024).
+    #[schemars(with = "written_forms::Number")]
+    pub cpu: Option<Thousandths>,
+    /// Maximum number of open files (16 to 1048576).
+    #[schemars(with = "u64")]
+    pub nofile: Option<u64>,
+    /// Maximum number of processes and threads (1 to 1048576).
+    #[schemars(with = "u64")]
+    pub pids: Option<u64>,
+}
+
+impl Limits {
+    fn read(value: Value<'_>) -> Option<Self> {
+        let section = value.section()?;
+        let limits = Self {
+            memory: section
+                .opt("memory", |value| value.size(ByteSize(4 << 20), ByteSize(16 << 40))),
+            cpu: section
+                .opt("cpu", |value| value.decimal(Thousandths(10), Thousandths::whole(1024))),
+            nofile: section.opt("nofile", |value| value.integer(16, 1 << 20)),
+            pids: section.opt("pids", |value| value.integer(1, 1 << 20)),
+        };
+        section.finish();
+        Some(limits)
+    }
+}
+
+/// Settings for stopping an instance. The instance first runs for `drain` without getting new
+/// traffic. It then receives `signal`, and SIGKILL if it is still running after `timeout`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(deny_unknown_fields)]
+pub struct Stop {
+    /// The signal that asks the instance to exit.
+    pub signal: Signal,
+    /// Time between `signal` and SIGKILL, such as "30s" (100ms to 1h).
+    #[schemars(with = "written_forms::DurationText")]
+    pub timeout: Millis,
+    /// How long the instance keeps running after gateways have stopped routing to it (0s to 1h).
+    /// Default: 10s, or 0s for a service without ports.
+    #[schemars(with = "written_forms::DurationText")]
+    pub drain: Millis,
+}
+
+impl Default for Stop {
+    fn default() -> Self {
+        Self { signal: Signal::Term, timeout: Millis::from_secs(30), drain: Millis::from_secs(10) }
+    }
+}
+
+impl Stop {
+    fn read(value: Value<'_>, drain: Millis) -> Option<Self> {
+        let section = value.section()?;
+        let default = Self::default();
+        let hour = Millis::from_secs(3600);
+        let stop = Self {
+            signal: section.or("signal", default.signal, |value| value.word(&Signal::WORDS)),
+            timeout: section
+                .or("timeout", default.timeout, |value| value.duration(Millis(100), hour)),
+            drain: section.or("drain", drain, |value| value.duration(Millis(0), hour)),
+        };
+        section.finish();
+        Some(stop)
+    }
+}
+
+/// A signal that asks a process to exit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+#[allow(missing_docs)] // The names are those of signal(7).
+pub enum Signal {
+    Term,
+    Int,
+    Quit,
+    Hup,
+    Usr1,
+    Usr2,
+    Winch,
+    Kill,
+}
+
+impl Signal {
+    const WORDS: [(&'static str, Signal); 8] = [
+        ("TERM", Signal::Term),
+        ("INT", Signal::Int),
+        ("QUIT", Signal::Quit),
+        ("HUP", Signal::Hup),
+        ("USR1", Signal::Usr1),
+        ("USR2", Signal::Usr2),
+        ("WINCH", Signal::Winch),
+        ("KILL", Signal::Kill),
+    ];
+
+    /// Name of the signal, without `SIG`.
+    pub fn name(self) -> &'static str {
+        Self::WORDS.iter().find(|(_, signal)| *signal == self).map_or("TERM", |(name, _)| name)
+    }
+}
+
+fn read_user(value: Value<'_>) -> Option<String> {
+    let user = value.text(r#""shop""#)?;
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    if user.len() <= 32 && user.chars().all(is_allowed) && !user.starts_with('-') {
+        return Some(user);
+    }
+    value.report("bad_value", format!("`{user}` is not a user's name"), None);
+    None
+}
+
+fn read_folders(value: Value<'_>) -> Option<Vec<String>> {
+    let mut folders = Vec::new();
+    for item in value.items(r#"a list of directories such as ["state"]"#, DATA_MAX)? {
+        let folder = item.text(r#""state""#)?;
+        if folder == "/"
+            || folder.len() > FOLDER_BYTES_MAX
+            || folder.split('/').any(|part| part == "..")
+        {
+            item.report(
+                "bad_value",
+                format!("`{folder}` cannot be a data directory"),
+                Some("write a short path such as \"state\", without `..`".to_owned()),
+            );
+            return None;
+        }
+        folders.push(folder);
+    }
+    Some(folders)
+}

@@ -1,0 +1,12 @@
+//! Names for the forms in which quantities are written, for use in the schema.
+
+/// A length of time as text.
+pub(super) struct DurationText;
+/// A size as text.
+pub(super) struct SizeText;
+/// A share as text.
+pub(super) struct ShareText;
+/// A count, or a share as text.
+pub(super) struct AmountText;
+/// A number with up to three decimals.
+pub(super) struct Number;

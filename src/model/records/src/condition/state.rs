@@ -1,0 +1,54 @@
+//! The records of conditions. They hold words and no typed causes, because a notification must say
+//! what was true when the condition began, and a new cause then changes no format.
+
+use serde::{Deserialize, Serialize};
+use swell_values::{ids::PipelineName, subject::Subject, units::Timestamp};
+
+use super::ConditionKind;
+use crate::tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, TablesError, key};
+
+/// Something that is wrong, in words.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// Stays the same from the beginning to the end, even if the kind changes.
+    pub id: String,
+    pub kind: ConditionKind,
+    /// For a deployment, this is its environment.
+    pub subject: Subject,
+    pub pipeline: Option<PipelineName>,
+    /// Number of the targets, services or tokens that are affected.
+    pub count: u64,
+    pub summary: String,
+    pub detail: Option<String>,
+    pub remedy: String,
+}
+
+/// A condition that has outlasted its grace period, and of which people were notified.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedCondition {
+    pub condition: Condition,
+    /// Wall-clock time at which the condition began.
+    pub since: Timestamp,
+    /// The most severe kind of which people were notified.
+    pub worst_kind: ConditionKind,
+    /// The highest count of which people were notified.
+    pub worst_count: u64,
+}
+
+impl RecordedCondition {
+    /// Reads all records.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn all<T: ReadTables>(tables: &T) -> Result<Vec<Self>, TablesError> {
+        tables.scan(&Scan::all(), SCAN_RECORDS_MAX)
+    }
+}
+
+impl Record for RecordedCondition {
+    const TABLE: Table = Table::Conditions;
+
+    fn key(&self) -> Key {
+        key(self.condition.id.as_str())
+    }
+}

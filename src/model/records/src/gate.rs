@@ -1,0 +1,57 @@
+//! The kinds of gates that a rollout must pass.
+
+use serde::{Deserialize, Serialize};
+
+/// A condition that a release must meet. Each of the first five variants is the main gate of a
+/// [`Step`]. The others are checks that run within a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Gate {
+    /// The `before` task succeeds. No target has changed yet.
+    Before,
+    /// The `after` task succeeds.
+    After,
+    /// The wave's targets become healthy within the deadline, except for the allowed number of
+    /// failures.
+    Convergence,
+    /// The targets stay healthy while HTTP gates check them, before they get more traffic.
+    Check,
+    /// The targets stay healthy for the duration of the bake.
+    Bake,
+    /// The new release serves its users as well as the old one does.
+    Analysis,
+    /// The HTTP gate at this index in the `gates` of the pipeline file.
+    Http(u8),
+    /// The Prometheus gate at this index in the `gates` of the pipeline file.
+    Prometheus(u8),
+    /// The command gate at this index in the `gates` of the pipeline file.
+    Command(u8),
+}
+
+impl Gate {
+    /// The stable name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Gate::Convergence => "convergence",
+            Gate::Check => "check",
+            Gate::Bake => "bake",
+            Gate::Analysis => "analysis",
+            Gate::Http(_) => "http",
+            Gate::Prometheus(_) => "prometheus",
+            Gate::Before => "before",
+            Gate::After => "after",
+            Gate::Command(_) => "command",
+        }
+    }
+
+    /// Whether the run of a task decides this gate.
+    pub const fn is_task(self) -> bool {
+        matches!(self, Gate::Before | Gate::After | Gate::Command(_))
+    }
+
+    /// The gate's index in the `gates` of the pipeline file, for HTTP and Prometheus gates, whose
+    /// requests the leader sends.
+    pub const fn place(self) -> Option<u8> {
+        if let Gate::Http(place) | Gate::Prometheus(place) = self { Some(place) } else { None }
+    }
+}

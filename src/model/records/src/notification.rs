@@ -1,0 +1,163 @@
+//! The topics that people are alerted to, and how far each receiver has been served.
+
+use serde::{Deserialize, Serialize};
+use swell_values::{
+    digest::Digest,
+    event_seq::EventSeq,
+    ids::ReceiverName,
+    subject::Subject,
+    units::{Millis, Timestamp},
+};
+
+use crate::{
+    event::{DataKey, Event, EventKind},
+    rollout::Purpose,
+    tables::{Key, Record, Table, key},
+};
+
+/// Time after which a failing notification is no longer retried. It is well below the event log's
+/// retention, so that the events that wait behind the notification are not lost.
+const RETRIED_FOR: Millis = Millis(12 * 3_600_000);
+
+/// A kind of event to which a receiver can subscribe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Topic {
+    /// A build failed, timed out, or lost all of its attempts.
+    FailedBuild,
+    /// A rollback was requested, began, or failed. A failed rollback needs a person.
+    Rollback,
+    /// An instance exited and was restarted.
+    Restart,
+    /// A service on a target crashed, fails its probes or does not start.
+    FailedInstance,
+    /// Too many of the users' requests to a deployment fail, although its probes may pass.
+    FailingRequests,
+    LostTarget,
+    /// The cluster itself has a problem:
+    ///
+    /// - A server stepped aside because its disk is full, or its events differ from those of the
+    ///   other servers.
+    /// - Events were lost.
+    /// - The content store passed a water mark.
+    /// - An order for a certificate failed.
+    /// - An actor of the leader keeps failing.
+    FailedServer,
+    /// A rollout or a task waits for a person: for an approval, or for a decision.
+    Approval,
+    /// A task failed.
+    FailedTask,
+    /// A rollout has deployed its release.
+    Deploy,
+    /// A condition began, became worse, or ended.
+    Condition,
+}
+
+impl Topic {
+    /// All topics, in the order of their definition.
+    pub const ALL: [Self; 11] = [
+        Self::FailedBuild,
+        Self::Rollback,
+        Self::Restart,
+        Self::FailedInstance,
+        Self::FailingRequests,
+        Self::LostTarget,
+        Self::FailedServer,
+        Self::Approval,
+        Self::FailedTask,
+        Self::Deploy,
+        Self::Condition,
+    ];
+
+    pub fn of(event: &Event) -> &'static [Self] {
+        let says = |key, wanted: &str| event.data.get(&key).is_some_and(|value| value == wanted);
+        let counts = |key| event.data.get(&key).is_some_and(|count| count != "0");
+        match event.kind {
+            EventKind::BuildFailed | EventKind::BuildTimedOut | EventKind::BuildExhausted => {
+                &[Self::FailedBuild]
+            }
+            EventKind::RolloutRollbackStarted | EventKind::RolloutFailed => &[Self::Rollback],
+            EventKind::RolloutCreated if says(DataKey::Purpose, Purpose::Rollback.name()) => {
+                &[Self::Rollback]
+            }
+            EventKind::FleetInstancesChanged
+                if counts(DataKey::Restarts) && counts(DataKey::Failed) =>
+            {
+                &[Self::Restart, Self::FailedInstance]
+            }
+            EventKind::InstanceRestarted => &[Self::Restart],
+            EventKind::FleetInstancesChanged if counts(DataKey::Restarts) => &[Self::Restart],
+            EventKind::InstanceFailed => &[Self::FailedInstance],
+            EventKind::FleetInstancesChanged if counts(DataKey::Failed) => &[Self::FailedInstance],
+            EventKind::FleetLostTargetsChanged if counts(DataKey::Lost) => &[Self::LostTarget],
+            EventKind::ServerSteppedAside
+            | EventKind::ServerDiverged
+            | EventKind::ClusterEventsLost
+            | EventKind::CertificateOrderFailed
+            | EventKind::ClusterContentLevelChanged => &[Self::FailedServer],
+            // A pipeline's actor is excluded: any developer can make a pipeline's schedule fail,
+            // which is no fault of a server.
+            EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => {
+                &[Self::FailedServer]
+            }
+            EventKind::RolloutPaused if !says(DataKey::Reason, "requested") => &[Self::Approval],
+            EventKind::RolloutApprovalRequested => &[Self::Approval],
+            EventKind::TaskUnknown if event.data.contains_key(&DataKey::Rollout) => {
+                &[Self::Approval]
+            }
+            // A command that was run by hand is excluded, because the person who ran it sees the
+            // result.
+            EventKind::TaskFailed | EventKind::TaskUnknown if !says(DataKey::Task, "run") => {
+                &[Self::FailedTask]
+            }
+            EventKind::ConditionBegun
+            | EventKind::ConditionWorsened
+            | EventKind::ConditionEnded => &[Self::Condition],
+            EventKind::RolloutDeployed => &[Self::Deploy],
+            EventKind::EnvironmentRequestsFailing => &[Self::FailingRequests],
+            _ => &[],
+        }
+    }
+}
+
+/// The position of a receiver in the event log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NotificationCursor {
+    pub receiver: ReceiverName,
+    /// Every event up to this one was delivered, was given up on, or is of no interest to the
+    /// receiver.
+    pub delivered: EventSeq,
+    /// The last event of the batch that is being delivered. It is recorded before the batch is
+    /// sent, so that a new leader sends the same messages.
+    pub batch_end: EventSeq,
+}
+
+impl Record for NotificationCursor {
+    const TABLE: Table = Table::NotificationCursors;
+
+    fn key(&self) -> Key {
+        key(self.receiver.as_str())
+    }
+}
+
+/// One message: the events of one topic within a batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notification {
+    pub topic: Topic,
+    /// Digest of the topic and of the chain's hash at the last event. The id is the same for each
+    /// retry, but differs in a cluster that was restored.
+    pub id: Digest,
+    /// Time of its last event.
+    pub at: Timestamp,
+    /// Total number of events, including those that are not shown.
+    pub count: u64,
+    /// The earliest events, up to the number that a notification shows.
+    pub events: Vec<Event>,
+}
+
+impl Notification {
+    /// Whether the notification is dropped instead of retried if a delivery fails at `now`.
+    pub fn is_expired(&self, now: Timestamp) -> bool {
+        now.since(self.at) > RETRIED_FOR
+    }
+}

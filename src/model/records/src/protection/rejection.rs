@@ -1,0 +1,107 @@
+//! The reasons for which a protected environment rejects a release or a person. Each rejection says
+//! what is needed instead.
+
+use serde::{Deserialize, Serialize};
+use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId};
+
+/// Why a release or a person is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProtectionRejection {
+    #[error("{environment} takes only releases that were built here from {}, and {release} is not one", branches.join(" or "))]
+    Branch { environment: EnvironmentName, release: ReleaseId, branches: Vec<String> },
+    #[error(
+        "{environment} takes only releases that are healthy in {from}, and {release} is not the stable release there"
+    )]
+    NotPromoted { environment: EnvironmentName, release: ReleaseId, from: EnvironmentName },
+    #[error("{release} was rolled back in {other}, and is quarantined there")]
+    QuarantinedElsewhere { release: ReleaseId, other: EnvironmentName },
+    #[error(
+        "{environment} is protected, so only administrators and its operators may {what} there"
+    )]
+    NotOperator { environment: EnvironmentName, what: String },
+    #[error(
+        "{pipeline} is deployed to the protected environment {environment}, so only an administrator may change its source"
+    )]
+    Source { pipeline: PipelineName, environment: EnvironmentName },
+    #[error("{name} is not an approver of {environment}")]
+    NotApprover { name: String, environment: EnvironmentName, approvers: Vec<String> },
+    #[error("{name} cannot approve {rollout}, because {name} pushed its release or asked for it")]
+    OwnRelease { name: String, rollout: RolloutId },
+    #[error("{name} has approved {rollout} already")]
+    ApprovedAlready { name: String, rollout: RolloutId },
+    #[error("{0} does not wait for {1}")]
+    NotAwaited(RolloutId, String),
+    #[error("{0} has not been approved, and promoting cannot skip an approval")]
+    NotApproved(RolloutId),
+    #[error("automatic deploys of {pipeline} to {environment} are on hold, by {by}")]
+    OnHold { environment: EnvironmentName, pipeline: PipelineName, by: String },
+}
+
+impl ProtectionRejection {
+    /// The stable code.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Branch { .. } => "branch_not_allowed",
+            Self::NotPromoted { .. } => "not_promoted",
+            Self::QuarantinedElsewhere { .. } => "quarantined_elsewhere",
+            Self::NotOperator { .. } | Self::Source { .. } => "not_operator",
+            Self::NotApprover { .. } => "not_approver",
+            Self::OwnRelease { .. } => "own_release",
+            Self::ApprovedAlready { .. } | Self::NotAwaited(..) => "illegal_transition",
+            Self::NotApproved(_) => "not_approved",
+            Self::OnHold { .. } => "on_hold",
+        }
+    }
+
+    /// Whether the rejection depends on who asked, so that another person could succeed.
+    pub fn is_about_person(&self) -> bool {
+        matches!(
+            self,
+            Self::NotOperator { .. }
+                | Self::Source { .. }
+                | Self::NotApprover { .. }
+                | Self::OwnRelease { .. }
+        )
+    }
+
+    /// Advice on how to resolve the rejection.
+    pub fn hint(&self) -> String {
+        match self {
+            Self::Branch { branches, .. } => {
+                format!(
+                    "commit the change, push it to {}, and deploy that build",
+                    branches.join(" or ")
+                )
+            }
+            Self::NotPromoted { environment, release, from } => format!(
+                "deploy the change to {from}, and then run `swell deploy {} -e {environment} \
+                 --from {from}`",
+                release.pipeline
+            ),
+            Self::QuarantinedElsewhere { .. } => {
+                "deploy another release, or add `--force --why TEXT` to `swell deploy`".into()
+            }
+            Self::NotOperator { environment, .. } => {
+                format!(
+                    "ask an administrator, or an operator that `swell env show {environment}` lists"
+                )
+            }
+            Self::Source { .. } => "ask an administrator".into(),
+            Self::NotApprover { approvers, .. } => {
+                format!("ask one of these people: {}", approvers.join(", "))
+            }
+            Self::OwnRelease { rollout, .. }
+            | Self::ApprovedAlready { rollout, .. }
+            | Self::NotApproved(rollout) => {
+                format!("ask another person to run `swell approve {rollout}`")
+            }
+            Self::NotAwaited(rollout, _) => format!("`swell why {rollout}` says what it waits for"),
+            Self::OnHold { environment, pipeline, .. } => {
+                format!(
+                    "deploy by hand, or resume them with `swell hold lift {pipeline} -e {environment}`"
+                )
+            }
+        }
+    }
+}

@@ -1,0 +1,630 @@
+//! The reasons for which a command is rejected. Each reason has a type, a stable code, a message
+//! and a hint on how to resolve it.
+
+mod refused_step;
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use swell_values::{
+    ids::{
+        EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RepositoryName, RolloutId,
+        ServiceName, TargetName,
+    },
+    subject::Subject,
+};
+
+use crate::{
+    archive::ArchiveRejection,
+    cluster::clock::CLOCK_CONFIRM_AFTER,
+    identity::IdentityRejection,
+    lifecycle::Blocker,
+    placement::PlacementRejection,
+    protection::ProtectionRejection,
+    restore::RestoreRejection,
+    secret::SecretRejection,
+    server::ServerRejection,
+    tables::{SCAN_RECORDS_MAX, TablesError},
+    task::TaskRejection,
+};
+
+pub use self::refused_step::RefusedStep;
+
+/// Why a command was not applied.
+#[derive(Debug, thiserror::Error)]
+pub enum RuleError {
+    /// The rules reject the command.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// State cannot be read or written on this server.
+    #[error(transparent)]
+    Tables(TablesError),
+}
+
+impl From<ArchiveRejection> for RuleError {
+    fn from(rejection: ArchiveRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<SecretRejection> for RuleError {
+    fn from(rejection: SecretRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<IdentityRejection> for RuleError {
+    fn from(rejection: IdentityRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<ServerRejection> for RuleError {
+    fn from(rejection: ServerRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<PlacementRejection> for RuleError {
+    fn from(rejection: PlacementRejection) -> Self {
+        Self::Rejected(Rejection::Placement(Box::new(rejection)))
+    }
+}
+
+impl From<RestoreRejection> for RuleError {
+    fn from(rejection: RestoreRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<TaskRejection> for RuleError {
+    fn from(rejection: TaskRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<ProtectionRejection> for RuleError {
+    fn from(rejection: ProtectionRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<TablesError> for RuleError {
+    /// Turns an error that is the same on every server into a rejection. Otherwise every server
+    /// would stop at the same log entry, at every start.
+    fn from(error: TablesError) -> Self {
+        match error {
+            TablesError::TooMany { table } => {
+                let table = table.name().replace('_', " ");
+                let max = SCAN_RECORDS_MAX;
+                Self::Rejected(Rejection::TooManyRecords { table, max })
+            }
+            failed @ (TablesError::Failed { .. } | TablesError::Abandoned) => Self::Tables(failed),
+        }
+    }
+}
+
+/// Limit on unavailable targets that a batch would exceed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AvailabilityViolation {
+    /// More targets than `max_unavailable` or `rollback.max_unavailable`.
+    #[error("{unavailable} targets would be unavailable, but the limit is {max}")]
+    Targets { unavailable: u64, max: u64 },
+    /// Targets of several zones, with `spread = "zone"`.
+    #[error("targets of {0} zones would be unavailable at once")]
+    Zones(u64),
+}
+
+/// Use that keeps an artifact from being deleted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Need {
+    /// A release uses the artifact, and either an environment runs that release or can roll back to
+    /// it, or the release is among the newest of its pipeline.
+    #[error(
+        "a release that an environment runs or can roll back to, or that is among the newest of its pipeline"
+    )]
+    Release,
+    /// The retention of a pipeline that built the artifact.
+    #[error("the retention of a pipeline that built it")]
+    Retention,
+}
+
+/// Reason for which a command is rejected. A rejected command changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Rejection {
+    /// There is no such resource.
+    #[error("there is no {0}")]
+    NotFound(Subject),
+    /// The name is taken.
+    #[error("{0} exists already")]
+    Exists(Subject),
+    /// A value from a person or program is invalid. `why` is free text, since it says where in the
+    /// value the mistake is, as a parser's message does. Rejections that depend on state have their
+    /// own variants.
+    #[error("{what}: {why}")]
+    Invalid { what: String, why: String },
+    /// The subject's current state does not allow this step.
+    #[error("{subject} is {state}: it cannot {step}")]
+    Illegal { subject: Subject, state: String, step: RefusedStep },
+    /// A runner can be removed only after it is stopped and its attempts have ended.
+    #[error("{0} is connected, or has builds that have not ended")]
+    RunnerInUse(Subject),
+    /// A gateway can be removed only after it is stopped.
+    #[error("{0} is connected")]
+    GatewayConnected(Subject),
+    /// The token was revoked. It never becomes valid again, and cannot be used to change other
+    /// tokens.
+    #[error("{0} was revoked")]
+    TokenRevoked(Subject),
+    /// A join, a renewal or a new CA is refused.
+    #[error(transparent)]
+    Identity(#[from] IdentityRejection),
+    /// A request to read or change a secret is refused.
+    #[error(transparent)]
+    Secret(#[from] SecretRejection),
+    /// A command is not safe after a restore.
+    #[error(transparent)]
+    Restore(#[from] RestoreRejection),
+    /// A command on a task is refused.
+    #[error(transparent)]
+    Task(#[from] TaskRejection),
+    #[error(transparent)]
+    Placement(Box<PlacementRejection>),
+    /// A protected environment refuses a release or a person.
+    #[error(transparent)]
+    Protection(#[from] ProtectionRejection),
+    /// The command comes from a leader that has been replaced.
+    #[error(
+        "the leader changed: the command was sent in epoch {sent:?}, and the current epoch is \
+         {now:?}"
+    )]
+    StaleEpoch { sent: Epoch, now: Epoch },
+    /// A change of the servers is not possible, or not safe.
+    #[error(transparent)]
+    Server(#[from] ServerRejection),
+    /// The command names an attempt that is not, or no longer, the live one.
+    #[error("attempt {1} of {0} is not the running attempt")]
+    StaleAttempt(Subject, u32),
+    /// The subject has changed since the client read it (`If-Match`).
+    #[error("{subject} has changed: it is at revision {now}, not {expected}")]
+    RevisionChanged { subject: Subject, expected: u64, now: u64 },
+    /// The idempotency key was used for another request.
+    #[error("this Idempotency-Key was used for another request: use a new one")]
+    IdempotencyKeyReused,
+    /// A ref has moved since the pusher fetched it.
+    #[error("{git_ref} of {subject} has moved: it is at {now}")]
+    RefMoved { subject: Subject, git_ref: String, now: String },
+    /// A push would remove commits from a branch that `pattern` protects.
+    #[error("branch {branch} of {repository} is protected: it cannot be force-pushed or deleted")]
+    ProtectedBranch { repository: RepositoryName, branch: String, pattern: String },
+    /// Another rollout is running in the environment.
+    #[error("{subject} is held by {holder}")]
+    Held { subject: Subject, holder: Subject },
+    /// A target or gateway of version 0.1.0 would not follow the change.
+    #[error("machines that still run version 0.1.0 do not support this change")]
+    AwaitsUpgrade,
+    /// Another restart has not ended.
+    #[error("{pipeline} is restarting in {environment} already")]
+    Restarting { environment: Subject, pipeline: Subject },
+    /// The environment runs or is deploying a newer release, which an automatic rollout does not
+    /// replace.
+    #[error("{environment} already runs or is deploying {release}, which is newer")]
+    NewerRelease { environment: Subject, release: ReleaseId },
+    /// The release was rolled back in the environment, and nobody has cleared its quarantine since.
+    #[error("{release} is quarantined in {environment}: {rollout} rolled it back")]
+    Quarantined {
+        release: ReleaseId,
+        environment: Subject,
+        /// The rollout in which the release was rolled back.
+        rollout: RolloutId,
+    },
+    /// The environment is frozen.
+    #[error("{0} is frozen")]
+    Frozen(Subject),
+    /// A promotion would pass the gate although some targets are not healthy.
+    #[error("{rollout} is not promoted: {healthy} of its {changed} changed targets are healthy")]
+    NeedsForce { rollout: RolloutId, healthy: u64, changed: u64 },
+    /// The new settings would change how the artifact is built.
+    #[error("[build], [test], [package] or [[cache]] differs from that of {0}")]
+    NeedsBuild(ReleaseId),
+    /// The release to be reconfigured is no longer the environment's stable release.
+    #[error("{environment} no longer runs {release}")]
+    NotStable { environment: Subject, release: ReleaseId },
+    /// There is no earlier release to roll back to.
+    #[error("{0} has no former release to go back to")]
+    NoFormerRelease(Subject),
+    /// The environment has no target.
+    #[error("{0} has no target")]
+    NoTargets(Subject),
+    /// The plan is no longer the one that the request names.
+    #[error("the plan of {subject} has changed: it is {now}")]
+    PlanChanged {
+        subject: Subject,
+        /// Digest of the current plan.
+        now: String,
+    },
+    /// State that the plan depends on has changed.
+    #[error("the plan of {0} is outdated, because the environment changed after planning")]
+    PlanOutdated(Subject),
+    /// The pipeline runs as many builds as its concurrency allows.
+    #[error("{running} builds of {pipeline} are running, as many as its concurrency allows")]
+    ConcurrencyReached { pipeline: Subject, running: u32 },
+    /// The leader's clock has not been ahead by the same amount for long enough to be confirmed.
+    #[error(
+        "the cluster cannot adopt the leader's time until that clock has been steadily ahead for \
+         {CLOCK_CONFIRM_AFTER}"
+    )]
+    ClockUnsteady,
+    /// The batch would make more targets unavailable than allowed.
+    #[error("{subject}: {bound}")]
+    TooManyUnavailable { subject: Subject, bound: AvailabilityViolation },
+    /// The pipeline has too many open builds.
+    #[error("{subject} has {max} builds that have not ended")]
+    TooManyOpenBuilds { subject: Subject, max: u32 },
+    /// The command would have to read too many records at once.
+    #[error("there are more than {max} {table}, which is too many for one command to read")]
+    TooManyRecords { table: String, max: usize },
+    /// The resource cannot be removed while it is still needed.
+    #[error("{subject} is needed by {by}")]
+    Needed { subject: Subject, by: Need },
+    /// Dependent resources block the change. If there are many, only the first few are listed.
+    #[error("{subject} is in use: {}", joined(blockers, Blocker::to_string))]
+    InUse { subject: Subject, blockers: Vec<Blocker> },
+    /// Records with this name are still being deleted or moved after a removal or rename.
+    #[error("the cleanup after a removal or rename of {0} has not ended")]
+    CleaningUp(Subject),
+    /// There is nothing to undeploy or restart.
+    #[error("{pipeline} is not deployed to {environment}")]
+    NotDeployed { environment: EnvironmentName, pipeline: PipelineName },
+    /// A target cannot be removed or renamed while its agent is connected.
+    #[error("the agent of {0} is connected")]
+    AgentConnected(Subject),
+    /// Only a cordoned or lost target can be removed.
+    #[error("{0} is neither cordoned nor lost")]
+    NotCordoned(Subject),
+    /// Another target at the same address has an overlapping port range.
+    #[error("{address} with ports {first}-{last} belongs to {holder}")]
+    AddressInUse {
+        address: IpAddr,
+        /// First port of the other target's range.
+        first: u16,
+        /// Last port of the other target's range.
+        last: u16,
+        holder: Subject,
+    },
+    /// A target has no free ports left for a release that it should run.
+    #[error("the ports {first}-{last} of target {target} are used up")]
+    NoFreePorts {
+        target: TargetName,
+        /// First port of the target's range.
+        first: u16,
+        /// Last port of the target's range.
+        last: u16,
+    },
+    /// A release has a fixed port within a target's port range, so the target might lease that port
+    /// to another service.
+    #[error(
+        "port `{port}` of service {service} is {number}, inside the range {first}-{last} that \
+         target {target} reserves for `auto` ports"
+    )]
+    FixedPortInRange {
+        service: ServiceName,
+        port: PortName,
+        number: u16,
+        target: TargetName,
+        first: u16,
+        last: u16,
+    },
+    /// The environment already runs the release to which it should roll back.
+    #[error("{environment} runs {release} already")]
+    AlreadyDeployed { environment: Subject, release: ReleaseId },
+    /// The release never ran in the environment. A rollback to such a release is refused if it is
+    /// newer than the stable release, or if the environment is protected.
+    #[error("{environment} never ran {release}, so it cannot roll back to that release")]
+    NeverRan { environment: Subject, release: ReleaseId },
+    /// The archiver's segment or entries are invalid.
+    #[error(transparent)]
+    Archive(#[from] ArchiveRejection),
+    /// The artifact of the release was deleted.
+    #[error("the artifact of {0} was deleted by its pipeline's retention")]
+    ArtifactDeleted(ReleaseId),
+}
+
+impl Rejection {
+    /// The stable code, as the API and `--json` print it.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Rejection::NotFound(_) => "not_found",
+            Rejection::Exists(_) => "exists",
+            Rejection::Invalid { .. } => "invalid",
+            Rejection::Illegal { .. } => "illegal_transition",
+            Rejection::RunnerInUse(_) => "runner_in_use",
+            Rejection::GatewayConnected(_) => "gateway_connected",
+            Rejection::Secret(rejection) => rejection.code(),
+            Rejection::Restore(rejection) => rejection.code(),
+            Rejection::Task(rejection) => rejection.code(),
+            Rejection::Placement(rejection) => rejection.code(),
+            Rejection::Protection(rejection) => rejection.code(),
+            Rejection::Identity(rejection) => rejection.code(),
+            Rejection::TokenRevoked(_) => "token_revoked",
+            Rejection::StaleEpoch { .. } => "stale_epoch",
+            Rejection::Server(rejection) => rejection.code(),
+            Rejection::StaleAttempt(..) => "stale_attempt",
+            Rejection::RevisionChanged { .. } => "revision_changed",
+            Rejection::IdempotencyKeyReused => "idempotency_key_reused",
+            Rejection::RefMoved { .. } => "ref_moved",
+            Rejection::ProtectedBranch { .. } => "protected_branch",
+            Rejection::Held { .. } => "held",
+            Rejection::Restarting { .. } => "restarting",
+            Rejection::AwaitsUpgrade => "awaits_upgrade",
+            Rejection::NewerRelease { .. } => "newer_release",
+            Rejection::Quarantined { .. } => "quarantined",
+            Rejection::Frozen(_) => "frozen",
+            Rejection::NeedsForce { .. } => "needs_force",
+            Rejection::NeedsBuild(_) => "needs_build",
+            Rejection::NotStable { .. } => "not_stable",
+            Rejection::NoFormerRelease(_) => "no_former_release",
+            Rejection::NoTargets(_) => "no_targets",
+            Rejection::PlanChanged { .. } => "plan_changed",
+            Rejection::PlanOutdated(_) => "plan_outdated",
+            Rejection::ConcurrencyReached { .. } => "concurrency_reached",
+            Rejection::ClockUnsteady => "clock_unsteady",
+            Rejection::TooManyUnavailable { .. } => "too_many_unavailable",
+            Rejection::TooManyOpenBuilds { .. } => "too_many_open_builds",
+            Rejection::TooManyRecords { .. } => "too_many_records",
+            Rejection::Needed { .. } | Rejection::InUse { .. } => "needed",
+            Rejection::CleaningUp(_) => "cleaning_up",
+            Rejection::NotDeployed { .. } => "not_deployed",
+            Rejection::AgentConnected(_) => "agent_connected",
+            Rejection::NotCordoned(_) => "not_cordoned",
+            Rejection::AddressInUse { .. } => "address_in_use",
+            Rejection::NoFreePorts { .. } => "no_free_ports",
+            Rejection::FixedPortInRange { .. } => "fixed_port_in_range",
+            Rejection::AlreadyDeployed { .. } => "already_deployed",
+            Rejection::NeverRan { .. } => "never_ran",
+            Rejection::Archive(_) => "invalid",
+            Rejection::ArtifactDeleted(_) => "artifact_deleted",
+        }
+    }
+
+    /// Advice on how to resolve the rejection.
+    pub fn hint(&self) -> String {
+        match self {
+            Rejection::NotFound(Subject::Pipeline(_)) => {
+                "`swell pipeline ls` lists them; `swell pipeline create` registers one".into()
+            }
+            Rejection::NotFound(Subject::Forge(_)) => "`swell forge ls` lists them".into(),
+            Rejection::NotFound(Subject::Token(_)) => "`swell token ls` lists them".into(),
+            Rejection::NotFound(Subject::Secret(_)) => "`swell secret ls` lists them".into(),
+            Rejection::Secret(rejection) => rejection.hint(),
+            Rejection::Task(rejection) => rejection.hint(),
+            Rejection::Placement(rejection) => rejection.hint(),
+            Rejection::Restore(rejection) => rejection.hint(),
+            Rejection::Protection(rejection) => rejection.hint(),
+            Rejection::Identity(rejection) => rejection.hint(),
+            Rejection::TokenRevoked(_) => {
+                "an administrator makes a new one with `swell token create`".into()
+            }
+            Rejection::NotFound(Subject::Environment(_)) => {
+                "`swell env ls` lists them; `swell env create` makes one".into()
+            }
+            Rejection::NotFound(Subject::Certificate(_)) => "`swell cert ls` lists them".into(),
+            Rejection::NotFound(Subject::Image(_)) => "`swell image ls` lists them".into(),
+            Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
+            Rejection::NotFound(Subject::Repository(_)) => {
+                "`swell repo ls` lists them; `swell repo create` makes one".into()
+            }
+            Rejection::NotFound(Subject::Runner(_)) => "`swell runner ls` lists them".into(),
+            Rejection::NotFound(Subject::Gateway(_)) => "`swell gateway ls` lists them".into(),
+            Rejection::GatewayConnected(_) => "stop the gateway, or revoke its token".into(),
+            Rejection::NotFound(Subject::Task(_)) => {
+                "`swell task ls PIPELINE` lists the runs that are kept".into()
+            }
+            Rejection::NotFound(_) => {
+                "`swell status` and `swell history` list what there is".into()
+            }
+            Rejection::Exists(_) => "choose another name, or use the existing one".into(),
+            Rejection::Invalid { .. } => "correct the value and try again".into(),
+            Rejection::Archive(_) => "nothing: the leader's archiver tries again".into(),
+            Rejection::RunnerInUse(runner) => {
+                format!("run `swell runner drain {}`, then stop the runner", id_of(runner))
+            }
+            Rejection::Illegal { subject, .. } => {
+                format!("`swell status {}` shows where it is", id_of(subject))
+            }
+            Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) => {
+                "nothing: the new leader or attempt continues the work".into()
+            }
+            Rejection::Server(rejection) => rejection.hint(),
+            Rejection::RevisionChanged { .. } => {
+                "check the current state, then repeat the command if it still applies".into()
+            }
+            Rejection::IdempotencyKeyReused => {
+                "a key is for one request and its retries: choose a new one, such as a UUID".into()
+            }
+            Rejection::RefMoved { .. } => "fetch, merge or rebase, and push again".into(),
+            Rejection::ProtectedBranch { repository, pattern, .. } => {
+                format!(
+                    "undo commits with `git revert`, or ask an administrator for `swell repo \
+                 unprotect {repository} '{pattern}'`"
+                )
+            }
+            Rejection::NewerRelease { release, .. } => {
+                format!(
+                    "nothing, or deploy the older one: `swell deploy {} --release RELEASE`",
+                    release.pipeline
+                )
+            }
+            Rejection::Held { holder: Subject::Task(id), .. } => format!(
+                "see `swell task show {id}`; then wait, or end it with `swell task cancel {id}`"
+            ),
+            Rejection::Held { holder, .. } => {
+                format!("wait for {} or stop it: `swell abort {}`", id_of(holder), id_of(holder))
+            }
+            Rejection::AwaitsUpgrade => "upgrade them first; `swell status` lists them".into(),
+            Rejection::Restarting { .. } => "wait for its end: `swell status --watch`".into(),
+            Rejection::Quarantined { release, environment, .. } => {
+                format!(
+                    "deploy another release, or allow it again: `swell env unquarantine {} {release}`",
+                    id_of(environment)
+                )
+            }
+            Rejection::Frozen(environment) => {
+                format!("wait, or unfreeze it: `swell env unfreeze {}`", id_of(environment))
+            }
+            Rejection::NeedsForce { rollout, .. } => {
+                format!(
+                    "see `swell why {rollout}`; to continue anyway: `swell promote {rollout} \
+                     --force --why TEXT`"
+                )
+            }
+            Rejection::NeedsBuild(_) => {
+                "commit the file and push it: such a change takes a build".into()
+            }
+            Rejection::NotStable { .. } => {
+                "see what runs with `swell status`, then repeat the command if it still applies"
+                    .into()
+            }
+            Rejection::NoFormerRelease(_) => {
+                "name a release with --to (`swell history` lists them); to stop a first deploy \
+                 that is still running, use `swell abort`"
+                    .into()
+            }
+            Rejection::NoTargets(_) => {
+                "start an agent whose labels match, or uncordon a target: `swell env show` \
+                 prints the selector, `swell fleet ls` the targets"
+                    .into()
+            }
+            Rejection::PlanChanged { .. } => {
+                "look at the new plan with `swell plan` and deploy with its hash".into()
+            }
+            Rejection::PlanOutdated(_) => "nothing: the leader plans it again".into(),
+            Rejection::ClockUnsteady => {
+                "correct the leader's clock if it is wrong; else nothing: its time is adopted \
+                 once it has been ahead for long enough"
+                    .into()
+            }
+            Rejection::ConcurrencyReached { .. } => {
+                "nothing: it is assigned when a running build of its pipeline has ended".into()
+            }
+            Rejection::TooManyUnavailable { .. } => {
+                "nothing: the rollout goes on when targets are back".into()
+            }
+            Rejection::TooManyOpenBuilds { .. } => {
+                "wait until some have ended, or cancel some with `swell abort BUILD`".into()
+            }
+            Rejection::TooManyRecords { .. } => {
+                "remove some of them; if there should be so many, report it as a defect".into()
+            }
+            Rejection::AgentConnected(target) => {
+                format!(
+                    "stop its agent first; its instances keep running, unless `swell fleet drain \
+                 {}` stopped them",
+                    id_of(target)
+                )
+            }
+            Rejection::NotCordoned(target) => {
+                format!(
+                    "cordon it first with `swell fleet cordon {} --why TEXT`, or wait until it is \
+                 lost",
+                    id_of(target)
+                )
+            }
+            Rejection::Needed { .. } => "remove what needs it first".into(),
+            Rejection::InUse { blockers, .. } => joined(blockers, Blocker::hint),
+            Rejection::CleaningUp(_) => "try again in a moment".into(),
+            Rejection::NotDeployed { .. } => "`swell status` shows what runs where".into(),
+            Rejection::AddressInUse { holder, .. } => format!(
+                "give this agent another address or port range, or remove the other target with \
+                 `swell fleet rm {}`",
+                id_of(holder)
+            ),
+            Rejection::NoFreePorts { .. } => {
+                "give its agent a wider range with --ports; a rollout can also go without it \
+                 once it is cordoned"
+                    .into()
+            }
+            Rejection::FixedPortInRange { .. } => {
+                "choose a port outside the range, or `auto`".into()
+            }
+            Rejection::AlreadyDeployed { .. } => {
+                "nothing, or name another release with --to: `swell history` lists them".into()
+            }
+            Rejection::NeverRan { release, .. } => {
+                format!("deploy it: `swell deploy {} --release {release}`", release.pipeline)
+            }
+            Rejection::ArtifactDeleted(release) => format!(
+                "build its commit again: `swell build {} --commit COMMIT --again`; `swell status \
+                 {release}` shows the commit",
+                release.pipeline
+            ),
+        }
+    }
+
+    /// Whether the same command can succeed later without anyone changing it.
+    pub fn retryable(&self) -> bool {
+        matches!(
+            self,
+            Rejection::Held { .. }
+                | Rejection::PlanOutdated(_)
+                | Rejection::ConcurrencyReached { .. }
+                | Rejection::CleaningUp(_)
+                | Rejection::ClockUnsteady
+                | Rejection::TooManyUnavailable { .. }
+                | Rejection::TooManyOpenBuilds { .. }
+                | Rejection::Frozen(_)
+        )
+    }
+}
+
+fn joined(blockers: &[Blocker], text: fn(&Blocker) -> String) -> String {
+    blockers.iter().map(text).collect::<Vec<_>>().join("; ")
+}
+
+/// The id or name of the subject, as CLI commands take it.
+fn id_of(subject: &Subject) -> String {
+    let text = subject.to_string();
+    text.split_once('/').map_or(text.clone(), |(_, id)| id.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hint_for_what_is_not_found_names_the_command_that_lists_it() {
+        let repository = Subject::Repository("shop".parse().unwrap());
+        assert!(Rejection::NotFound(repository).hint().contains("`swell repo ls`"));
+        let runner = Subject::Runner("build-1".parse().unwrap());
+        assert!(Rejection::NotFound(runner).hint().contains("`swell runner ls`"));
+    }
+
+    #[test]
+    fn hint_names_its_subject_as_the_command_takes_it() {
+        let frozen = Rejection::Frozen(Subject::Environment("production".parse().unwrap()));
+        assert!(frozen.hint().contains("`swell env unfreeze production`"), "{}", frozen.hint());
+    }
+
+    #[test]
+    fn subject_in_use_is_refused_with_each_blocker_and_its_way_out() {
+        let blockers =
+            ["shop", "blog"].map(|name| Blocker::Pipeline(name.parse().unwrap())).to_vec();
+        let in_use =
+            Rejection::InUse { subject: Subject::Repository("code".parse().unwrap()), blockers };
+        assert_eq!(
+            in_use.to_string(),
+            "repository/code is in use: pipeline shop builds it; pipeline blog builds it"
+        );
+
+        let hint = in_use.hint();
+        assert!(
+            ["shop", "blog"]
+                .iter()
+                .all(|name| hint.contains(&format!("`swell pipeline rm {name}`"))),
+            "{hint}"
+        );
+    }
+}

@@ -1,0 +1,56 @@
+//! What agents and gateways tell a restored cluster about the deployments that they have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use swell_values::{
+    digest::Digest,
+    ids::{DeploymentId, PortName, ReleaseId, ServiceName, TargetName},
+};
+
+use crate::flag::FlagValues;
+
+/// The most deployments in an inventory, and the most services of one deployment.
+pub const HELD_MAX: usize = 1024;
+
+/// Everything that a target was assigned when the cluster lost track of it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    pub deployments: BTreeMap<DeploymentId, HeldRelease>,
+    /// The highest number of a rollout to which the agent's reports refer.
+    pub last_rollout: u64,
+}
+
+/// One deployment on one target.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldRelease {
+    pub release: ReleaseId,
+    pub artifact: Digest,
+    /// [`flags_digest`] of the flags that its instances read.
+    pub flags: Option<Digest>,
+    pub services: BTreeMap<ServiceName, HeldService>,
+}
+
+/// What the cluster must know about a service whose release it may have lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldService {
+    pub traffic_port: Option<PortName>,
+    pub has_data: bool,
+    pub starts_in_place: bool,
+}
+
+/// A deployment in the routes of a gateway.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sighting {
+    /// The targets to which the gateway sends the deployment's requests.
+    pub targets: BTreeSet<TargetName>,
+    /// The highest number of a release in those routes.
+    pub newest_release: u64,
+}
+
+/// Identifies the flags in `values`, whatever their revision. `None` if there are no flags.
+pub fn flags_digest(values: &FlagValues) -> Option<Digest> {
+    // A struct of plain fields always serializes.
+    let bytes = rmp_serde::to_vec(&values.flags).unwrap_or_default();
+    (!values.flags.is_empty()).then(|| Digest::of(&bytes))
+}

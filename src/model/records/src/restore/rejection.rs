@@ -1,0 +1,72 @@
+//! The reasons for which a command is refused after a restore.
+
+use serde::{Deserialize, Serialize};
+use swell_values::ids::{DeploymentId, EnvironmentName, ReleaseId, ServiceName};
+
+/// Why a command is not safe while the cluster knows less than its fleet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreRejection {
+    #[error("{} is detached in {} since the cluster was restored", .0.pipeline, .0.environment)]
+    Detached(DeploymentId),
+    #[error("some targets of {0} have not reported since the cluster was restored")]
+    Unreported(EnvironmentName),
+    #[error("{release} is older than {running}, which the fleet ran before the restore")]
+    Older { release: ReleaseId, running: ReleaseId },
+    #[error(
+        "{0} was built from code that was restored from a backup, and the fleet may run newer \
+         code"
+    )]
+    MaybeOlder(ReleaseId),
+    #[error("the migration `{task}` of {release} may have run before the restore")]
+    Migration { release: ReleaseId, task: String },
+    #[error(
+        "service {service} could start without its data, which may be on a target that is outside the environment or has not reported since the restore"
+    )]
+    DataUnlocated { deployment: DeploymentId, service: ServiceName },
+    #[error("targets report the data of service {service} in another place than the backup does")]
+    DataConflict { deployment: DeploymentId, service: ServiceName },
+    #[error("the task began before the cluster was restored")]
+    EarlierTask,
+}
+
+impl RestoreRejection {
+    /// The stable code.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Detached(_) | Self::Unreported(_) => "detached",
+            Self::Older { .. } | Self::MaybeOlder(_) => "older_than_fleet",
+            Self::Migration { .. } => "migration_undecided",
+            Self::DataUnlocated { .. } => "data_unlocated",
+            Self::DataConflict { .. } => "data_conflict",
+            Self::EarlierTask => "task_before_restore",
+        }
+    }
+
+    /// Advice on how to resolve the rejection.
+    pub fn hint(&self) -> String {
+        match self {
+            Self::Detached(DeploymentId { pipeline, environment }) => format!(
+                "`swell status` shows what differs; first run `swell deploy {pipeline} -e {environment}`, or undeploy it"
+            ),
+            Self::Unreported(_) => "connect or remove those targets, or deploy by hand".into(),
+            Self::Older { .. } | Self::MaybeOlder(_) => {
+                "push the newest commit again and deploy its release, or go back on purpose with `--allow-older`".into()
+            }
+            Self::Migration { .. } => {
+                "check the database, then add `--migration skip` or `--migration run` to `swell deploy`".into()
+            }
+            Self::DataUnlocated { deployment, .. } => format!(
+                "connect or join again the targets that run {}; if none of them has the data, \
+                 add `--allow-empty-data` to `swell deploy`",
+                deployment.pipeline
+            ),
+            Self::DataConflict { deployment: DeploymentId { pipeline, environment }, service } => {
+                format!(
+                    "name the target that has the right data: `swell move {pipeline} {service} -e {environment} --to TARGET --copied`"
+                )
+            }
+            Self::EarlierTask => "let it finish; its result is not recorded".into(),
+        }
+    }
+}

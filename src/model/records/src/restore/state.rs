@@ -1,0 +1,87 @@
+//! The record of the last restore, and what a deployment remembers while it is detached.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+use swell_values::ids::{DeploymentId, GatewayId, ReleaseId, ServiceName, TargetName, TaskId};
+
+use super::HeldService;
+use crate::tables::{Key, ReadTables, Record, Table, TablesError};
+
+/// The last restore or recovery. A cluster that never had one lacks this record.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Restore {
+    /// Targets whose inventories are recorded. No other target is sent a desired state.
+    pub surveyed: RoaringBitmap,
+    /// Gateways of the restored state that have not shown their routes yet.
+    pub awaited_gateways: BTreeSet<GatewayId>,
+    /// Detached deployments that a person has undeployed. A late target does not keep them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub undeployed: BTreeSet<DeploymentId>,
+    /// No new release of any pipeline gets a lower number.
+    pub first_release: u64,
+    /// Runs of tasks with lower numbers were created before the restore.
+    pub first_task: u64,
+    /// The log index of the record's last change.
+    pub revision: u64,
+}
+
+impl Restore {
+    /// Reads the record.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn load<T: ReadTables>(tables: &T) -> Result<Option<Self>, TablesError> {
+        tables.get(&Key::all())
+    }
+
+    /// The first release number from `next` on that the lost history cannot have used.
+    pub fn unused_release<T: ReadTables>(tables: &T, next: u64) -> Result<u64, TablesError> {
+        Ok(Self::load(tables)?.map_or(next, |restore| restore.first_release.max(next)))
+    }
+}
+
+impl Record for Restore {
+    const TABLE: Table = Table::Restore;
+
+    fn key(&self) -> Key {
+        Key::all()
+    }
+}
+
+/// A number about a thousand above `used`, such as 1001 for 8. The gap covers numbers that no
+/// machine reports, because it is away or because their releases were rolled back.
+pub fn number_past(used: u64) -> u64 {
+    used / 100 * 100 + 1001
+}
+
+/// What is known about a detached deployment.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Detachment {
+    /// The stable release in the restored state.
+    pub stable: Option<ReleaseId>,
+    /// The targets that the restored state retained on other releases.
+    pub retained: Vec<(Option<ReleaseId>, RoaringBitmap)>,
+    /// The retained targets that were about to follow the stable release.
+    pub stragglers: RoaringBitmap,
+    /// Whether a rollout with a migration was open in the restored state.
+    pub was_migrating: bool,
+    /// The services that the targets keep.
+    pub services: BTreeMap<ServiceName, HeldService>,
+    /// The highest number of a release that the fleet has.
+    pub newest_release: u64,
+    /// Whether a target has a release that the restored state lacks.
+    pub has_lost_release: bool,
+    /// Whether a target has other flags than the restored state.
+    pub has_other_flags: bool,
+    /// Targets to which gateways route, and that had not reported when a gateway said so.
+    pub routed: RoaringBitmap,
+    /// Some of the targets to which gateways route, and that the restored state does not know.
+    pub strangers: BTreeSet<TargetName>,
+    /// Whether a deploy has started since the restore.
+    pub has_deploy_started: bool,
+    /// Migrations that count as done for the open deploy, because a person chose to skip them.
+    pub skipped_migrations: Vec<TaskId>,
+}

@@ -1,0 +1,479 @@
+//! A pipeline in an environment: its stable release, its open rollouts, and the releases that it
+//! can go back to.
+
+use std::collections::BTreeSet;
+
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, SecretName},
+    units::Timestamp,
+};
+
+use super::{
+    Healing, PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead,
+    RolloutState, Split, SplitPhase, split::Beside,
+};
+use crate::{
+    failing_requests::{FailingRequests, RequestFault},
+    placement::Placement,
+    protection::Statement,
+    restore::Detachment,
+    tables::{Key, ReadTables, Record, Table, TablesError, Uses, key},
+};
+
+/// The maximum number of ended rollouts in a deployment's history.
+pub const HISTORY_MAX: usize = 50;
+
+/// An ended rollout in the history of its deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PastRollout {
+    pub release: ReleaseId,
+    pub rollout: RolloutId,
+    /// The last state of the rollout.
+    pub end: RolloutState,
+    pub at: Timestamp,
+}
+
+/// A release that was rolled back in an environment and may not be deployed there until a person
+/// clears it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quarantined {
+    pub release: ReleaseId,
+    /// The rollout in which the release was rolled back.
+    pub rollout: RolloutId,
+    pub reason: RollbackReason,
+    pub at: Timestamp,
+}
+
+/// Secrets whose current versions are rolled out once the deployment has no open rollout.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Rotation {
+    pub secrets: BTreeSet<SecretName>,
+    /// The newest request.
+    pub request: Statement,
+}
+
+/// A pipeline in an environment.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Deployment {
+    pub environment: EnvironmentName,
+    pub pipeline: PipelineName,
+    /// The release that every target runs, except retained targets and targets that an open rollout
+    /// has changed.
+    pub stable: Option<ReleaseId>,
+    /// The running rollout, which is changing targets now.
+    pub rollout: Option<RolloutId>,
+    /// The deploy that waits to start next.
+    pub next: Option<RolloutId>,
+    /// The rollback that waits for its plan. Meanwhile the running rollout does not advance, and it
+    /// ends when the rollback starts.
+    #[serde(default)]
+    pub rollback: Option<RolloutId>,
+    /// Ended rollouts, newest first.
+    pub history: Vec<PastRollout>,
+    pub quarantined: Vec<Quarantined>,
+    /// Targets that do not follow the stable release. Cordoned targets stay here until they are
+    /// uncordoned. Targets that a failed rollback had changed stay until a later rollout is
+    /// deployed.
+    #[serde(default)]
+    pub retained: PreviousAssignments,
+    /// The `retained` targets that move to the stable release in steps. See
+    /// `rollout::stragglers`.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub stragglers: RoaringBitmap,
+    /// Stragglers that were assigned the stable release and were not healthy on it at the last
+    /// step.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub catching_up: RoaringBitmap,
+    /// The running restart, or else the most recent one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<Restart>,
+    /// The last round of healing since a rollout started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healing: Option<Healing>,
+    /// Where its services run, and where their data is.
+    #[serde(default, skip_serializing_if = "Placement::is_empty")]
+    pub placement: Placement,
+    /// How traffic is divided while two releases run side by side. Without it, every serving
+    /// instance gets traffic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split: Option<Split>,
+    /// Set while too many of its users' requests fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing: Option<FailingRequests>,
+    /// Set while automatic deploys are on hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Statement>,
+    /// The rotation that waits for the open rollouts to end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<Rotation>,
+    /// Set from a restore until the state is known to be right. Meanwhile there is no `stable`
+    /// release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detached: Option<Box<Detachment>>,
+    /// The targets that have a release from before a restore. See [`Self::keeping`].
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub keepers: RoaringBitmap,
+    /// The log index of its last change; 0 before it was first stored.
+    #[serde(default)]
+    pub revision: u64,
+}
+
+impl Deployment {
+    /// The pipeline and the environment.
+    pub fn id(&self) -> DeploymentId {
+        DeploymentId::new(&self.pipeline, &self.environment)
+    }
+
+    /// The release to roll back to from `from`: the most recently deployed release that is neither
+    /// `from` nor quarantined.
+    pub fn former(&self, from: Option<&ReleaseId>) -> Option<&ReleaseId> {
+        let is_good = |past: &&PastRollout| {
+            past.end == RolloutState::Deployed
+                && Some(&past.release) != from
+                && !self.is_quarantined(&past.release)
+        };
+        if self.is_detached() {
+            return None;
+        }
+        self.history.iter().find(is_good).map(|past| &past.release)
+    }
+
+    /// Whether the targets may know better than the state what should run, as after a restore.
+    /// Nothing changes a detached deployment by itself.
+    pub fn is_detached(&self) -> bool {
+        self.detached.is_some()
+    }
+
+    /// The deployment with the assignments that a restore has set aside.
+    pub fn as_recorded(&self) -> Self {
+        let mut recorded = self.clone();
+        if let Some(detachment) = recorded.detached.take() {
+            recorded.stable = detachment.stable;
+            recorded.retained = detachment.retained;
+            recorded.stragglers = detachment.stragglers;
+        }
+        recorded
+    }
+
+    /// The targets that run their release from before a restore whenever they are assigned none.
+    /// After the first deploy, those are only the targets that it left out, such as cordoned ones.
+    pub fn keeping(&self) -> RoaringBitmap {
+        if self.is_detached() {
+            return self.keepers.clone();
+        }
+        let left_out = self.retained.iter().find(|(release, _)| release.is_none());
+        left_out.map(|(_, targets)| targets & &self.keepers).unwrap_or_default()
+    }
+
+    /// Whether `target` is among [`Self::keeping`].
+    pub fn keeps(&self, target: u32) -> bool {
+        self.keeping().contains(target)
+    }
+
+    /// Whether `release` is the stable release, or the history shows that it once was.
+    pub fn has_run(&self, release: &ReleaseId) -> bool {
+        self.stable.as_ref() == Some(release)
+            || self
+                .history
+                .iter()
+                .any(|past| past.end == RolloutState::Deployed && past.release == *release)
+    }
+
+    /// Whether a waiting rotation may start. It copies the stable release, so that release must be
+    /// neither quarantined nor about to be replaced.
+    pub fn is_rotation_due(&self) -> bool {
+        self.rotation.is_some()
+            && !self.is_detached()
+            && self.open_rollouts().next().is_none()
+            && self.quarantine_of_stable().is_none()
+    }
+
+    /// Whether `release` may still get requests from users.
+    pub fn may_serve(&self, release: &ReleaseId) -> bool {
+        if self.split.as_ref().and_then(Split::idle_release) == Some(release) {
+            return false;
+        }
+        let is_retained = self.retained.iter().any(|(kept, _)| kept.as_ref() == Some(release));
+        let may_run = is_retained || self.rollout.is_some() || self.is_detached();
+        self.stable.as_ref() == Some(release) || may_run && !self.is_quarantined(release)
+    }
+
+    /// The record of failing requests, unless the release that caused them gets no more requests.
+    pub fn current_failing(&self) -> Option<FailingRequests> {
+        self.failing.filter(|failing| match failing.fault {
+            RequestFault::Release { number, .. } => {
+                self.may_serve(&ReleaseId { pipeline: self.pipeline.clone(), number })
+            }
+            RequestFault::Unknown | RequestFault::NoInstance => true,
+        })
+    }
+
+    /// Whether `release` may not be deployed here until a person clears it.
+    pub fn is_quarantined(&self, release: &ReleaseId) -> bool {
+        self.quarantined.iter().any(|quarantined| quarantined.release == *release)
+    }
+
+    /// The quarantine of the stable release, if a rollback is leaving that release or has failed to
+    /// leave it. Stragglers do not move to a quarantined release.
+    pub fn quarantine_of_stable(&self) -> Option<&Quarantined> {
+        self.quarantined
+            .iter()
+            .find(|quarantined| Some(&quarantined.release) == self.stable.as_ref())
+    }
+}
+
+/// The rollback of `deployment` that is waiting for its plan or is changing targets. None if that
+/// rollback was aborted.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn running_rollback<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Option<RolloutHead>, TablesError> {
+    let id = deployment.rollback.or(deployment.rollout);
+    let head: Option<RolloutHead> = id.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
+    Ok(head.filter(|head| {
+        head.purpose == Purpose::Rollback && head.state != RolloutState::RollingBack
+    }))
+}
+
+/// The release that a rollback returns to by default: the last good release before the current one.
+/// While a rollback is running, the default is that rollback's release, so that two people who
+/// request a rollback do not go back twice.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn default_goal<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Option<ReleaseId>, TablesError> {
+    if let Some(rollback) = running_rollback(tables, deployment)? {
+        return Ok(Some(rollback.release));
+    }
+    let at_work: Option<RolloutHead> =
+        deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
+    // Ignore an aborted rollback, because it is returning to the stable release.
+    let deployed =
+        at_work.filter(|rollout| rollout.purpose == Purpose::Deploy).map(|rollout| rollout.release);
+    Ok(deployment.former(deployed.as_ref().or(deployment.stable.as_ref())).cloned())
+}
+
+/// The newest release after `goal` that is marked irreversible and was tried in this deployment.
+/// Going to `goal` does not undo its effects.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn irreversible_since<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    goal: &ReleaseId,
+) -> Result<Option<ReleaseId>, TablesError> {
+    let ended =
+        deployment.history.iter().filter(|past| past.release > *goal).map(|past| past.rollout);
+    for id in deployment.rollout.into_iter().chain(ended) {
+        let head: Option<RolloutHead> = tables.get(&key(id.0))?;
+        if let Some(head) = head.filter(|head| {
+            head.settings.irreversible && head.has_tried_release() && head.release > *goal
+        }) {
+            return Ok(Some(head.release));
+        }
+    }
+    Ok(None)
+}
+
+/// Number of former releases that a deployment can go back to, whose artifacts are therefore kept.
+pub const FORMER_RELEASES_KEPT: usize = 3;
+
+impl Deployment {
+    /// The deployment of a pipeline that was never deployed to `environment`.
+    pub fn new(environment: EnvironmentName, pipeline: PipelineName) -> Self {
+        Self {
+            environment,
+            pipeline,
+            stable: None,
+            rollout: None,
+            next: None,
+            rollback: None,
+            history: Vec::new(),
+            quarantined: Vec::new(),
+            retained: Vec::new(),
+            stragglers: RoaringBitmap::new(),
+            catching_up: RoaringBitmap::new(),
+            restart: None,
+            healing: None,
+            placement: Placement::default(),
+            split: None,
+            failing: None,
+            hold: None,
+            rotation: None,
+            detached: None,
+            keepers: RoaringBitmap::new(),
+            revision: 0,
+        }
+    }
+
+    /// Reads a deployment. Returns a new one if state has none.
+    pub fn load<T: ReadTables>(tables: &T, id: &DeploymentId) -> Result<Self, TablesError> {
+        let stored = tables.get(&deployment_key(&id.environment, &id.pipeline))?;
+        Ok(stored.unwrap_or_else(|| Self::new(id.environment.clone(), id.pipeline.clone())))
+    }
+
+    /// The rollouts that have not ended: the running one and the waiting ones.
+    pub fn open_rollouts(&self) -> impl Iterator<Item = RolloutId> {
+        [self.rollout, self.next, self.rollback].into_iter().flatten()
+    }
+
+    /// The running rollout, or else the rollback that waits to start. Stragglers take no step while
+    /// there is one.
+    pub fn running_rollout(&self) -> Option<RolloutId> {
+        self.rollout.or(self.rollback)
+    }
+
+    /// Whether stragglers must not take a step, because a rollout will change them or because the
+    /// stable release is quarantined.
+    pub fn holds_stragglers(&self) -> bool {
+        self.running_rollout().is_some() || self.quarantine_of_stable().is_some()
+    }
+
+    /// The running restart. Deploys wait for its current batch, while a rollback ends it at once.
+    pub fn open_restart(&self) -> Option<&Restart> {
+        self.restart.as_ref().filter(|restart| restart.state == RestartState::Restarting)
+    }
+
+    /// The old release that a target keeps running beside its assigned `release`, if any.
+    pub fn beside(&self, release: &ReleaseId) -> Option<Beside> {
+        self.split.as_ref()?.beside(release)
+    }
+
+    /// The split, if both of its releases are still relevant. A split that was withdrawn before a
+    /// rollback to an even older release is omitted. Its old release no longer runs, and it only
+    /// keeps traffic away from its new release.
+    pub fn present_split(&self) -> Option<&Split> {
+        let is_past = |split: &Split| {
+            split.phase == SplitPhase::Withdrawn
+                && self.stable.as_ref().is_some_and(|stable| *stable < split.old)
+        };
+        self.split.as_ref().filter(|split| !is_past(split))
+    }
+
+    /// The time at which the release before the stable one is stopped. None unless it is being kept
+    /// warm.
+    pub fn warm_until(&self) -> Option<Timestamp> {
+        self.split.as_ref()?.warm_until()
+    }
+
+    /// Whether the deployment assigns a release to any targets, or lets them keep one.
+    pub fn is_in_use(&self) -> bool {
+        self.stable.is_some() || self.rollout.is_some() || self.is_detached()
+    }
+
+    /// The releases whose artifacts must stay: the stable one and the last [`FORMER_RELEASES_KEPT`]
+    /// that were deployed and are not quarantined.
+    pub fn rollback_candidates(&self) -> Vec<&ReleaseId> {
+        let mut kept: Vec<&ReleaseId> = self.stable.iter().collect();
+        for past in self.history.iter().filter(|past| past.end == RolloutState::Deployed) {
+            let may_run = !self.is_quarantined(&past.release);
+            if may_run
+                && !kept.contains(&&past.release)
+                && kept.len() < self.stable.iter().len() + FORMER_RELEASES_KEPT
+            {
+                kept.push(&past.release);
+            }
+        }
+        kept
+    }
+
+    /// Adds an ended rollout to the history. If the history then exceeds [`HISTORY_MAX`], drops the
+    /// oldest entry that no rollback needs.
+    pub fn remember(&mut self, past: PastRollout) {
+        self.history.insert(0, past);
+        if self.history.len() <= HISTORY_MAX {
+            return;
+        }
+
+        let mut needed: Vec<ReleaseId> = self.rollback_candidates().into_iter().cloned().collect();
+        let mut keep = Vec::with_capacity(self.history.len());
+        for past in &self.history {
+            let place = needed
+                .iter()
+                .position(|release| past.end == RolloutState::Deployed && *release == past.release);
+            keep.push(place.map(|place| needed.swap_remove(place)).is_some());
+        }
+
+        if let Some(oldest) = keep.iter().rposition(|keep| !keep) {
+            self.history.remove(oldest);
+        }
+    }
+
+    /// Whether any stragglers have yet to move to the stable release, or to become healthy on it.
+    pub fn is_catching_up(&self) -> bool {
+        !self.stragglers.is_empty() || !self.catching_up.is_empty()
+    }
+
+    /// Lets `target` follow the stable release again. Returns whether the target was retained.
+    pub fn stop_retaining(&mut self, target: u32) -> bool {
+        let was_retained = self
+            .retained
+            .iter_mut()
+            .map(|(_, targets)| targets.remove(target))
+            .fold(false, |any, was| any | was);
+        self.retained.retain(|(_, targets)| !targets.is_empty());
+        self.stragglers.remove(target);
+        was_retained
+    }
+
+    /// Keeps `target` on `release`, whatever the stable release is.
+    pub fn retain(&mut self, target: u32, release: Option<ReleaseId>) {
+        self.stop_retaining(target);
+        match self.retained.iter_mut().find(|(retained, _)| *retained == release) {
+            Some((_, targets)) => {
+                targets.insert(target);
+            }
+            None => self.retained.push((release, RoaringBitmap::from_iter([target]))),
+        }
+    }
+}
+
+impl Record for Deployment {
+    const TABLE: Table = Table::Deployments;
+    const HAS_USES: bool = true;
+
+    fn key(&self) -> Key {
+        deployment_key(&self.environment, &self.pipeline)
+    }
+
+    fn uses(&self) -> Uses {
+        if self.is_detached() {
+            return self.as_recorded().uses();
+        }
+        let retained = self.retained.iter().filter_map(|(release, _)| release.as_ref());
+        let needed = self.rollback_candidates().into_iter().chain(retained).cloned().collect();
+        let quarantined = self.quarantined.iter().map(|kept| &kept.release);
+        let named =
+            self.history.iter().map(|past| &past.release).chain(quarantined).cloned().collect();
+        Uses { needed, named, ended: None }
+    }
+}
+
+/// Index of deployments by pipeline.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeploymentByPipeline {
+    pub pipeline: PipelineName,
+    pub environment: EnvironmentName,
+}
+
+impl Record for DeploymentByPipeline {
+    const TABLE: Table = Table::DeploymentsByPipeline;
+
+    fn key(&self) -> Key {
+        key(self.pipeline.as_str()).then(self.environment.as_str())
+    }
+}
+
+/// The key of a deployment.
+pub fn deployment_key(environment: &EnvironmentName, pipeline: &PipelineName) -> Key {
+    key(environment.as_str()).then(pipeline.as_str())
+}

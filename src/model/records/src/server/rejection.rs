@@ -1,0 +1,120 @@
+//! Reasons why a change to the servers is refused, each with its code and a hint.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use swell_values::ids::ServerName;
+
+use super::{FeatureLevels, ServerState};
+
+/// Reason for which a change of the servers is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServerRejection {
+    /// No member has this id or name.
+    #[error("the cluster has no server {0}")]
+    Unknown(String),
+    /// A member has this name or peer address.
+    #[error("{value} belongs to server {holder}")]
+    Taken { value: String, holder: u64 },
+    /// The cluster has the maximum number of servers. Each additional server would slow down every
+    /// write.
+    #[error("the cluster has {0} servers, which is the maximum")]
+    TooMany(usize),
+    /// One peer address is on loopback and the other is not.
+    #[error(
+        "a server at {address} and server {other} at {other_address} could not reach each other"
+    )]
+    Loopback { address: String, other: u64, other_address: String },
+    /// The step requires the server to be in a different state.
+    #[error("the state of server {server} is {}, not {}", state.name(), needed.name())]
+    WrongState { server: u64, state: ServerState, needed: ServerState },
+    /// A cluster cannot be without voters.
+    #[error("server {0} is the only voter")]
+    LastVoter(u64),
+    /// Too few of the remaining voters are healthy.
+    #[error(
+        "without server {server} no majority of {voters} voters would be left; not healthy: {}",
+        listed(unhealthy)
+    )]
+    MajorityAtRisk { server: u64, voters: usize, unhealthy: BTreeSet<u64> },
+    /// The requested server is not healthy enough to be the leader.
+    #[error("server {0} cannot lead: it is not healthy")]
+    CannotLead(u64),
+    /// No other voter could lead.
+    #[error("no other voter is healthy")]
+    NoSuccessor,
+    /// A server's version does not support this feature level.
+    #[error("version {version} on server {name} supports feature level {supported}, not {level}")]
+    LevelUnsupported { name: ServerName, version: String, supported: FeatureLevels, level: u32 },
+    /// The level cannot be lowered, because state may contain data that lower levels cannot read.
+    #[error("the feature level is {0} and cannot be lowered")]
+    LevelLowered(u32),
+    /// The action needs a higher feature level than the cluster has.
+    #[error("this change needs feature level {needed}, and the cluster is at {level}")]
+    LevelTooLow { needed: u32, level: u32 },
+}
+
+fn listed(servers: &BTreeSet<u64>) -> String {
+    servers.iter().map(|server| format!("server {server}")).collect::<Vec<_>>().join(", ")
+}
+
+impl ServerRejection {
+    /// The stable code, as the API and `--json` print it.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Unknown(_) => "not_found",
+            Self::Taken { .. } => "exists",
+            Self::TooMany(_) => "too_many_servers",
+            Self::Loopback { .. } => "unreachable_address",
+            Self::WrongState { .. } => "illegal_transition",
+            Self::LastVoter(_) => "last_voter",
+            Self::MajorityAtRisk { .. } => "majority_at_risk",
+            Self::CannotLead(_) | Self::NoSuccessor => "cannot_lead",
+            Self::LevelUnsupported { .. } | Self::LevelLowered(_) | Self::LevelTooLow { .. } => {
+                "feature_level"
+            }
+        }
+    }
+
+    /// A hint on how to resolve the rejection.
+    pub fn hint(&self) -> String {
+        match self {
+            Self::Unknown(_)
+            | Self::WrongState { .. }
+            | Self::CannotLead(_)
+            | Self::NoSuccessor => {
+                "`swell cluster status` shows the servers and what is wrong with each".into()
+            }
+            Self::Taken { holder, .. } => format!(
+                "if this server replaces that one, run `swell cluster remove {holder}` first; \
+                 else give it another --name or --peer-advertise"
+            ),
+            Self::TooMany(_) => "remove one first with `swell cluster remove`".into(),
+            Self::Loopback { .. } => {
+                "start the one on loopback with a --listen or --peer-listen that other \
+                 machines reach"
+                    .into()
+            }
+            Self::LastVoter(_) => {
+                "join another server first: `swell cluster token --role server`".into()
+            }
+            Self::MajorityAtRisk { .. } => {
+                "bring those servers back or remove them first; with --force the cluster takes \
+                 no change until they are back"
+                    .into()
+            }
+            Self::LevelUnsupported { level, .. } => {
+                format!("run a version there that supports level {level}")
+            }
+            Self::LevelLowered(_) => {
+                "to go back, restore a backup from before the level was raised".into()
+            }
+            Self::LevelTooLow { needed, .. } => {
+                format!(
+                    "upgrade all servers, then run `swell cluster raise-feature-level {needed}`"
+                )
+            }
+        }
+    }
+}

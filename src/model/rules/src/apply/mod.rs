@@ -1,0 +1,185 @@
+//! Applies commands to state, deterministically. The rules for each entity's commands are in that
+//! entity's module.
+//!
+//! The caller sets a savepoint before each command, and rolls back to it after a rejection or an
+//! error.
+
+mod effects;
+#[cfg(test)]
+mod tests;
+
+use swell_records::{
+    cluster::Cluster,
+    command::{Action, Command, IDEMPOTENCY_KEY_BYTES_MAX, Outcome},
+    idempotency::{
+        IDEMPOTENCY_KEY_AGE_MAX, IDEMPOTENCY_KEYS_MAX, IdempotencyKeyByTime, IdempotencyRecord,
+    },
+    rejection::{Rejection, RuleError},
+    tables::{ReadTables, Record, Scan, Tables, TablesError, key, overlay::Overlay},
+};
+use swell_values::{
+    check::{Check, is_enforced},
+    digest::Digest,
+    event_seq::EventSeq,
+    principal::Principal,
+    subject::Subject,
+};
+
+use crate::{
+    context::{Applied, Context, recording::RecordingTables},
+    lifecycle::impact::check_dependents,
+    release::uses::settle,
+};
+
+pub use self::effects::effects;
+
+/// Maximum number of expired answers that one command removes.
+const KEYS_FORGOTTEN_AT_ONCE: usize = 4;
+
+/// Applies `command` as part of the log entry at `first.index`, and numbers its events from
+/// `first`.
+///
+/// # Errors
+/// [`RuleError::Rejected`] with the reason, or [`RuleError::Tables`] when state cannot be read or
+/// written. In both cases the caller must undo everything that this call wrote.
+pub fn apply<T: Tables>(
+    tables: &mut T,
+    first: EventSeq,
+    command: &Command,
+) -> Result<Applied, RuleError> {
+    let cluster = Cluster::load(tables)?;
+    if let Some(idempotency_key) = &command.idempotency_key {
+        let length_fits = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&idempotency_key.len());
+        if !length_fits || idempotency_key.chars().any(char::is_control) {
+            let why =
+                format!("it must have between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} printable bytes");
+            return Err(Rejection::Invalid { what: "idempotency key".into(), why }.into());
+        }
+        if let Some(answer) = tables.get::<IdempotencyRecord>(&key(idempotency_key.as_str()))? {
+            let outcome = answer.replay(command.fingerprint)?;
+            return Ok(Applied { outcome, events: Vec::new(), changes: Vec::new() });
+        }
+    }
+
+    if let Some(sent) =
+        command.epoch.filter(|sent| *sent != cluster.epoch && is_enforced(Check::Epoch))
+    {
+        return Err(Rejection::StaleEpoch { sent, now: cluster.epoch }.into());
+    }
+
+    let mut recording = RecordingTables::new(tables);
+    let mut context = Context::new(&mut recording, cluster, command, first);
+    let subject = dispatch(&mut context, command)?;
+    let at = context.steady;
+    let mut applied = context.finish(subject)?;
+    settle(&mut recording, at)?;
+    applied.changes = recording.into_changes();
+    if let Some(idempotency_key) = &command.idempotency_key {
+        remember(tables, idempotency_key, command.fingerprint, &applied.outcome)?;
+    }
+    Ok(applied)
+}
+
+/// Applies `action` without keeping anything that it writes.
+///
+/// # Errors
+/// The errors that [`apply`] would return now.
+pub fn dry_run<T: ReadTables>(
+    tables: &T,
+    action: Action,
+    principal: Principal,
+    if_revision: Option<u64>,
+) -> Result<(), RuleError> {
+    tried(tables, action, principal, if_revision).map(drop)
+}
+
+/// The state as it would be after `action`.
+pub(crate) fn tried<T: ReadTables>(
+    tables: &T,
+    action: Action,
+    principal: Principal,
+    if_revision: Option<u64>,
+) -> Result<Overlay<'_, T>, RuleError> {
+    let cluster = Cluster::load(tables)?;
+    let at = cluster.clock.real();
+    let monotonic = Default::default();
+    let command = Command {
+        action,
+        principal,
+        at,
+        monotonic,
+        idempotency_key: None,
+        fingerprint: None,
+        epoch: None,
+        if_revision,
+    };
+
+    let mut after = Overlay::new(tables);
+    apply(&mut after, EventSeq { index: cluster.last_event.index + 1, ordinal: 0 }, &command)?;
+    Ok(after)
+}
+
+fn dispatch<T: Tables>(
+    context: &mut Context<'_, T>,
+    command: &Command,
+) -> Result<Subject, RuleError> {
+    crate::upgrade::refusals::check(context.tables, &command.action)?;
+    check_dependents(context.tables, &command.action)?;
+    crate::detachment::rules::check_action(context.tables, &command.action)?;
+    match &command.action {
+        Action::Cluster(action) => crate::cluster::apply::apply(context, action),
+        Action::Server(action) => crate::server::apply::apply(context, action),
+        Action::Token(action) => crate::token::apply::apply(context, action),
+        Action::Identity(action) => crate::identity::apply::apply(context, action),
+        Action::Secret(action) => crate::secret::apply::apply(context, action),
+        Action::Repository(action) => crate::repository::apply::apply(context, action),
+        Action::Pipeline(action) => crate::pipeline::apply::apply(context, action),
+        Action::Trigger(action) => crate::trigger::apply::apply(context, action),
+        Action::Build(action) => crate::build::apply::apply(context, action),
+        Action::Cache(action) => crate::build::cache::apply::apply(context, action),
+        Action::Artifact(action) => crate::release::apply::apply(context, action),
+        Action::Certificate(action) => crate::certificate::apply::apply(context, action),
+        Action::Image(action) => crate::image::apply::apply(context, action),
+        Action::Archive(action) => crate::archive::apply::apply(context, action),
+        Action::Environment(action) => crate::fleet::environment_apply::apply(context, action),
+        Action::Fleet(action) => crate::fleet::apply::apply(context, action),
+        Action::Rollout(action) => crate::rollout::apply::apply(context, action),
+        Action::Restore(action) => crate::restore::apply::apply(context, action),
+        Action::Task(action) => crate::task::apply::apply(context, action),
+        Action::Protection(action) => crate::protection::apply::apply(context, action),
+        Action::Placement(action) => crate::placement::apply::apply(context, action),
+        Action::Flag(action) => crate::flag::apply::apply(context, action),
+    }
+}
+
+/// Stores the answer for retries, and removes a few stored answers that have expired or exceed the
+/// limit.
+fn remember<T: Tables>(
+    tables: &mut T,
+    idempotency_key: &str,
+    fingerprint: Option<Digest>,
+    outcome: &Outcome,
+) -> Result<(), TablesError> {
+    let mut cluster = Cluster::load(tables)?;
+    let at = cluster.clock.now;
+    tables.put(&IdempotencyRecord {
+        key: idempotency_key.to_owned(),
+        fingerprint,
+        at,
+        outcome: outcome.clone(),
+    })?;
+
+    tables.put(&IdempotencyKeyByTime { at, key: idempotency_key.to_owned() })?;
+    cluster.idempotency_key_count += 1;
+    for old in tables.scan::<IdempotencyKeyByTime>(&Scan::all(), KEYS_FORGOTTEN_AT_ONCE)? {
+        if at.since(old.at) <= IDEMPOTENCY_KEY_AGE_MAX
+            && cluster.idempotency_key_count <= IDEMPOTENCY_KEYS_MAX
+        {
+            break;
+        }
+        tables.delete::<IdempotencyRecord>(&key(old.key.as_str()))?;
+        tables.delete::<IdempotencyKeyByTime>(&old.key())?;
+        cluster.idempotency_key_count -= 1;
+    }
+    tables.put(&cluster)
+}

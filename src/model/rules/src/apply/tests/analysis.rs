@@ -1,0 +1,466 @@
+//! Tests the verdicts that the leader derives from users' requests, as gateways record them.
+
+use swell_analysis::{Arm, Finding, Outcome, Recorder, Symptom, Totals, User};
+use swell_records::{
+    failing_requests::{FailingRequests, RequestFault},
+    fleet::{EnvironmentAction, EnvironmentEdit, FleetAction},
+    gate::Gate,
+    health::HealthState,
+    rollout::{Evidence, RolloutAction, RolloutState, Verdict},
+};
+use swell_values::{
+    ids::{GatewayId, ReleaseId},
+    service::ServedServices,
+    testing::name,
+    units::Millis,
+};
+use swell_wire::routing::traffic::{
+    RecentTotals, RecentTraffic, TrialKey, TrialReport, TrialTraffic,
+};
+
+use super::splits::{SecondDeploy, abort, baking, second_deploy, text};
+use crate::{
+    failing_requests::{self, Advice},
+    health::DeploymentHealth,
+    rollout::checks::{GatewaySilence, Readings, next_check},
+    testing::*,
+};
+
+const GOOD: Outcome = Outcome { failed: false, latency_us: Some(50_000) };
+const FAILED: Outcome = Outcome { failed: true, ..GOOD };
+
+/// The requests at a gateway. Each user sends a request now and then, and the old release always
+/// succeeds.
+#[derive(Clone, Copy)]
+struct Load {
+    per_second: u64,
+    users: u64,
+    /// The new release's response to its nth request.
+    new: fn(u64) -> Outcome,
+}
+
+const FINE: Load = Load { per_second: 400, users: 100_000, new: |_| GOOD };
+const HALF_FAIL: Load = Load { new: |number| if number % 2 == 0 { FAILED } else { GOOD }, ..FINE };
+const IDLE: Load = Load { per_second: 1, ..FINE };
+
+/// Too few users for the sequential test to reach a verdict: only two of forty get the canary.
+const FEW_USERS_FAIL: Load = Load { users: 40, ..HALF_FAIL };
+
+/// The gateway's report after `seconds` of the current round.
+fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
+    let split = deploy.split();
+    let at = split.at_gateway("");
+    let mut report = TrialReport {
+        service: "shop/production/web".parse().unwrap(),
+        rollout: split.rollout,
+        round: split.rounds,
+        region: None,
+        watched: Millis(0),
+        is_fuse_blown: false,
+        report: Default::default(),
+    };
+
+    let Some(round) = at.round else { return report };
+    let mut baseline = Totals::default();
+    (0..load.per_second * 10).for_each(|_| baseline.record(GOOD));
+    let mut recorder = Recorder::new(at.shares, round.limits, round.warm_up.0, baseline, 0);
+    let mut to_new = 0;
+    for request in 0..load.per_second * seconds {
+        // Users are spread evenly over the split, and come in a scattered order.
+        let user = User(request * 7919 % load.users * (1_000_000 / load.users));
+        let is_new = at.shares.arm(user) == Arm::New;
+        to_new += u64::from(is_new);
+        recorder.record(
+            user,
+            if is_new { (load.new)(to_new) } else { GOOD },
+            request * 1000 / load.per_second,
+        );
+    }
+    report.watched = Millis::from_secs(seconds);
+    report.report = recorder.report();
+    report
+}
+
+/// The leader's readings after `seconds`, if `report` from the gateway `edge` is its only report.
+fn readings(deploy: &SecondDeploy, report: &TrialReport, seconds: u64) -> Readings {
+    let key = TrialKey::of(&deploy.world.deployment()).unwrap();
+    let mut traffic = TrialTraffic::default();
+    traffic.add(&key, &GatewayId("edge".into()), "edge", report);
+    let mut silence = GatewaySilence::default();
+    let mut read = |now| {
+        silence
+            .reading(&deploy.world.tables, &deploy.split(), key.clone(), traffic.clone(), now)
+            .unwrap()
+    };
+    read(Millis(0));
+    Readings { traffic: Some(read(Millis::from_secs(seconds))), ..Readings::default() }
+}
+
+pub(super) fn action(
+    deploy: &SecondDeploy,
+    readings: &Readings,
+    seconds: u64,
+) -> Option<RolloutAction> {
+    next_check(&deploy.world.tables, &deploy.head(), Millis::from_secs(seconds), readings).unwrap()
+}
+
+/// The verdict that is due after `seconds`, which the rules must accept.
+pub(super) fn concluded(
+    deploy: &SecondDeploy,
+    readings: &Readings,
+    seconds: u64,
+) -> Option<(Verdict, Evidence)> {
+    let action = action(deploy, readings, seconds)?;
+    deploy.world.clone().ok(action.clone());
+    let RolloutAction::RecordVerdict { verdict, evidence, .. } = action else {
+        panic!("{action:?}")
+    };
+    Some((verdict, evidence))
+}
+
+/// The verdict after `seconds` of `load`, with the judge's finding.
+fn judged(deploy: &SecondDeploy, load: Load, seconds: u64) -> Option<(Verdict, Finding)> {
+    match concluded(deploy, &readings(deploy, &recorded(deploy, load, seconds), seconds), seconds)?
+    {
+        (verdict, Evidence::Traffic(traffic)) => Some((verdict, traffic.assessment.finding)),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn register(deploy: &mut SecondDeploy, name: &str, serves: ServedServices) {
+    deploy.world.ok(FleetAction::RegisterGateway {
+        id: GatewayId(name.into()),
+        name: name.into(),
+        serves,
+    });
+}
+
+#[test]
+fn good_release_passes_at_the_end_of_its_bake_and_not_before() {
+    let deploy = baking("");
+    assert_eq!(
+        [9, 10].map(|seconds| judged(&deploy, FINE, seconds)),
+        [None, Some((Verdict::Pass, Finding::Fine))]
+    );
+}
+
+#[test]
+fn bake_counts_from_when_gateways_applied_the_weight() {
+    let deploy = baking("");
+    assert_eq!(action(&deploy, &readings(&deploy, &recorded(&deploy, FINE, 9), 15), 15), None);
+}
+
+#[test]
+fn release_that_fails_requests_or_is_slower_fails_long_before_its_bake_ends() {
+    let deploy = baking("bake = '1m'");
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 5),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
+    let slow = Load { new: |_| Outcome { latency_us: Some(150_000), ..GOOD }, ..FINE };
+    assert_eq!(judged(&deploy, slow, 40), Some((Verdict::Fail, Finding::Worse(Symptom::Latency))));
+}
+
+#[test]
+fn blue_green_is_compared_with_the_last_minutes_of_the_old_release() {
+    let mut deploy = second_deploy(2, "strategy = 'blue-green'");
+    deploy.converge();
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 5),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
+    assert_eq!(judged(&deploy, FINE, 10), Some((Verdict::Pass, Finding::Fine)));
+}
+
+#[test]
+fn release_that_looks_worse_without_proof_is_watched_for_another_minute_and_then_suspect() {
+    let deploy = baking("");
+    let suspect = Some((Verdict::Suspect, Finding::Suspect(Symptom::Errors)));
+    assert_eq!(
+        [10, 69, 70].map(|seconds| judged(&deploy, FEW_USERS_FAIL, seconds)),
+        [None, None, suspect]
+    );
+}
+
+#[test]
+fn threshold_judge_looks_once_at_the_end_of_the_bake_and_rolls_back() {
+    let deploy = baking("bake = '30s'\nanalysis = { judge = 'threshold' }");
+    let failed = Some((Verdict::Fail, Finding::Suspect(Symptom::Errors)));
+    assert_eq!([29, 30].map(|seconds| judged(&deploy, HALF_FAIL, seconds)), [None, failed]);
+}
+
+#[test]
+fn release_with_too_few_requests_proceeds_unjudged_unless_the_file_asks_for_a_pause() {
+    for (line, verdict) in
+        [("", Verdict::Pass), ("analysis = { inconclusive = 'pause' }", Verdict::Inconclusive)]
+    {
+        assert_eq!(
+            judged(&baking(line), IDLE, 10),
+            Some((verdict, Finding::TooFewRequests)),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn release_that_plainly_fails_its_few_users_does_not_pass_unjudged() {
+    let mut deploy = second_deploy(2, "strategy = 'blue-green'");
+    deploy.converge();
+    let verdicts =
+        [10, 70].map(|seconds| judged(&deploy, Load { per_second: 1, ..HALF_FAIL }, seconds));
+    assert!(
+        matches!(verdicts, [None, Some((Verdict::Suspect | Verdict::Fail, _))]),
+        "{verdicts:?}"
+    );
+}
+
+#[test]
+fn bake_goes_on_while_enough_requests_may_still_come() {
+    let deploy = baking("");
+    let load = Load { per_second: 40, ..FINE };
+    assert_eq!(
+        [10, 30].map(|seconds| judged(&deploy, load, seconds)),
+        [None, Some((Verdict::Pass, Finding::Fine))]
+    );
+}
+
+#[test]
+fn shadow_mode_records_that_a_release_is_worse_and_lets_it_pass() {
+    let deploy = baking("analysis = { mode = 'shadow' }");
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 5),
+        Some((Verdict::Pass, Finding::Worse(Symptom::Errors)))
+    );
+    let blown = TrialReport { is_fuse_blown: true, ..recorded(&deploy, FINE, 1) };
+    assert_eq!(
+        (deploy.split().has_fuse, action(&deploy, &readings(&deploy, &blown, 1), 1)),
+        (false, None)
+    );
+}
+
+#[test]
+fn environment_that_demands_a_verdict_overrides_shadow_mode_and_pauses_without_traffic() {
+    let (mut world, _) = World::with_fleet(4, FILE);
+    let edit = EnvironmentEdit { pause_inconclusive: Some(true), ..EnvironmentEdit::default() };
+    world.ok(EnvironmentAction::Edit { name: name("production"), edit });
+    let mut deploy = SecondDeploy::in_world(world, &text("analysis = { mode = 'shadow' }"));
+    deploy.converge();
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 5),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
+    assert_eq!(judged(&deploy, IDLE, 10), Some((Verdict::Inconclusive, Finding::TooFewRequests)));
+}
+
+#[test]
+fn silent_gateway_holds_up_a_pass_and_is_named_but_does_not_hold_up_a_failure() {
+    let mut deploy = baking("");
+    register(&mut deploy, "edge", ServedServices::All);
+    register(&mut deploy, "elsewhere", ServedServices::Environments([name("staging")].into()));
+    assert_eq!(
+        judged(&deploy, FINE, 10),
+        Some((Verdict::Pass, Finding::Fine)),
+        "the other one does not serve it"
+    );
+
+    register(&mut deploy, "mute", ServedServices::All);
+    assert_eq!(judged(&deploy, FINE, 19), None);
+    let silent = Evidence::GatewaysSilent { names: vec!["mute".into()], count: 1 };
+    let late = readings(&deploy, &recorded(&deploy, FINE, 20), 20);
+    assert_eq!(concluded(&deploy, &late, 20), Some((Verdict::Inconclusive, silent)));
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 20),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
+}
+
+#[test]
+fn missing_readings_and_those_of_an_earlier_round_decide_nothing() {
+    let mut deploy = baking("");
+    register(&mut deploy, "edge", ServedServices::All);
+    let report = recorded(&deploy, FINE, 10);
+    let earlier = readings(&deploy, &report, 10);
+    deploy.world.ok(RolloutAction::BeginRound { rollout: deploy.id, after: 1 });
+    for readings in [Readings::default(), earlier, readings(&deploy, &report, 10)] {
+        assert_eq!(action(&deploy, &readings, 3600), None);
+    }
+}
+
+#[test]
+fn blown_fuse_fails_the_rollout_during_a_bake_and_between_two() {
+    let mut deploy = baking("");
+    let blown = TrialReport { is_fuse_blown: true, ..recorded(&deploy, IDLE, 1) };
+    for gate in [Gate::Bake, Gate::Convergence] {
+        let verdict = concluded(&deploy, &readings(&deploy, &blown, 0), 0);
+        assert!(
+            matches!(&verdict, Some((Verdict::Fail, Evidence::Fuse(fuse))) if fuse.gateway == "edge"),
+            "{verdict:?}"
+        );
+        assert_eq!(deploy.head().gate, gate);
+        if gate == Gate::Bake {
+            deploy.pass();
+        }
+    }
+    deploy.world.ok(action(&deploy, &readings(&deploy, &blown, 0), 0).unwrap());
+    assert_eq!((deploy.head().state, deploy.traffic().as_str()), (RolloutState::RollingBack, "0%"));
+}
+
+#[test]
+fn paused_rollout_can_fail_but_not_pass() {
+    let mut deploy = baking("");
+    deploy.world.ok(RolloutAction::Pause { rollout: deploy.id, why: None });
+    assert_eq!(judged(&deploy, FINE, 10), None);
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 10),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
+}
+
+#[test]
+fn irreversible_release_that_failed_is_not_judged_again_while_it_waits_for_a_person() {
+    let mut deploy = baking("irreversible = true");
+    let failing = readings(&deploy, &recorded(&deploy, HALF_FAIL, 5), 5);
+    deploy.world.ok(RolloutAction::Pause { rollout: deploy.id, why: None });
+    deploy.world.ok(action(&deploy, &failing, 5).unwrap());
+    assert_eq!(action(&deploy, &failing, 5), None);
+}
+
+#[test]
+fn full_round_is_followed_by_another() {
+    let mut deploy = baking("bake = '1h'");
+    let mut report = recorded(&deploy, IDLE, 0);
+    let split = deploy.split();
+    let at = split.at_gateway("");
+    let mut recorder = Recorder::new(at.shares, at.round.unwrap().limits, 0, Totals::default(), 0);
+    // Both releases fail at the same rate.
+    (0..20_000_u64).for_each(|request| {
+        recorder.record(User::of(&split.salt(), &request.to_le_bytes()), FAILED, request * 10)
+    });
+    report.report = recorder.report();
+    let next = action(&deploy, &readings(&deploy, &report, 200), 200);
+    assert_eq!(next, Some(RolloutAction::BeginRound { rollout: deploy.id, after: 1 }));
+    deploy.world.ok(next.unwrap());
+}
+
+/// The change that is due long after the last rollout.
+fn failing_change(
+    deployment: &swell_records::rollout::Deployment,
+    recent: &RecentTotals,
+) -> Option<swell_records::fleet::EnvironmentAction> {
+    failing_requests::failing_change(deployment, recent, swell_values::units::Timestamp(u64::MAX))
+}
+
+/// Records what `recent` shows, and returns the advice if the deployment then fails its users.
+fn advice_after(world: &mut World, recent: &RecentTotals) -> Option<Advice> {
+    if let Some(change) = failing_change(&world.deployment(), recent) {
+        world.ok(change);
+    }
+    world.deployment().failing.map(|_| Advice::of(&world.tables, &world.deployment()).unwrap())
+}
+
+/// A minute in which `release` failed `errors` of 1,000 requests.
+fn minute(release: &ReleaseId, errors: u64) -> RecentTotals {
+    let mut recent = RecentTotals::default();
+    let mut totals = Totals::default();
+    (0..1000).for_each(|request| totals.record(if request < errors { FAILED } else { GOOD }));
+    recent.add(&RecentTraffic {
+        service: "shop/production/web".parse().unwrap(),
+        release: Some(release.clone()),
+        totals,
+    });
+    recent
+}
+
+#[test]
+fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let release = world.deployed(1, &file);
+    let mut after = |errors| {
+        let change = failing_change(&world.deployment(), &minute(&release, errors));
+        let events = change
+            .into_iter()
+            .flat_map(|change| world.ok(change).events)
+            .map(|event| event.kind.to_string());
+        let events = events.collect::<Vec<_>>().join(" ");
+        let health =
+            DeploymentHealth::of(&world.tables, &world.deployment(), &world.members()).unwrap();
+        (events, health.state(), health.failing)
+    };
+
+    let fault = RequestFault::Release { number: 1, is_other_sound: false };
+    let failing = Some(FailingRequests { requests: 1000, errors: 50, fault });
+    assert_eq!(after(49), (String::new(), HealthState::Healthy, None));
+    assert_eq!(after(50), ("environment.requests-failing".into(), HealthState::Degraded, failing));
+    assert_eq!(after(20), (String::new(), HealthState::Degraded, failing));
+    assert_eq!(after(19), ("environment.requests-recovered".into(), HealthState::Healthy, None));
+}
+
+#[test]
+fn failures_of_a_release_stop_counting_when_it_loses_its_traffic() {
+    let mut deploy = baking("");
+    let recent = minute(&deploy.new, 500);
+    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::RollBack));
+    let silence = RecentTotals::default();
+    assert!(advice_after(&mut deploy.world, &silence).is_some(), "silence is no recovery");
+
+    deploy.world.ok(abort(deploy.id));
+    assert_eq!(deploy.world.deployment().current_failing(), None);
+    assert_eq!(advice_after(&mut deploy.world, &recent), None);
+}
+
+#[test]
+fn rollback_is_not_advised_for_errors_of_the_old_release() {
+    let mut deploy = baking("");
+    let mut recent = minute(&deploy.old, 1000);
+    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::AwaitRollout(deploy.id)));
+
+    recent.merge(minute(&deploy.new, 0));
+    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::Promote(deploy.id)));
+
+    recent.merge(minute(&deploy.new, 1000));
+    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::FindSharedCause));
+}
+
+#[test]
+fn irreversible_release_is_not_blamed_for_its_predecessor_and_is_not_rolled_back() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let old = world.deployed(1, &file);
+    let new = world.deployed(2, &file);
+    let mut rollout = world.rollout(world.deployment().history[0].rollout);
+    rollout.settings.irreversible = true;
+    world.store(rollout);
+
+    assert_eq!(advice_after(&mut world, &minute(&old, 1000)), None);
+    let advice = advice_after(&mut world, &minute(&new, 1000));
+    assert_eq!(advice, Some(Advice::DeployFix { irreversible: Some(new) }));
+}
+
+#[test]
+fn requests_without_an_instance_fail_a_deployment_unless_it_was_just_deployed() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    world.deployed(1, &file);
+    let mut totals = Totals::default();
+    (0..100).for_each(|_| totals.record(FAILED));
+    let mut recent = RecentTotals::default();
+    recent.add(&RecentTraffic {
+        service: "shop/production/web".parse().unwrap(),
+        release: None,
+        totals,
+    });
+
+    assert_eq!(failing_requests::failing_change(&world.deployment(), &recent, world.now), None);
+    assert_eq!(advice_after(&mut world, &recent), Some(Advice::RestoreInstances));
+    assert_eq!(advice_after(&mut world, &RecentTotals::default()), None);
+}
+
+#[test]
+fn completed_rollback_ends_the_failing_of_the_release_that_it_replaced() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let good = world.deployed(1, &file);
+    let bad = world.deployed(2, &file);
+    world.ok(failing_change(&world.deployment(), &minute(&bad, 500)).unwrap());
+    let rollback = world.start(&good, swell_records::rollout::Purpose::Rollback).unwrap();
+    world.complete(rollback);
+    assert_eq!(world.deployment().failing, None, "status must not advise a second rollback");
+    assert!(failing_change(&world.deployment(), &minute(&good, 500)).is_some());
+}

@@ -1,0 +1,3 @@
+//! The commands for the cluster as a whole.
+
+pub(crate) mod apply;

@@ -1,0 +1,105 @@
+//! Finds the conditions of a deployment in its health.
+
+use swell_records::{
+    condition::ConditionKind,
+    health::TargetHealth,
+    rollout::{Deployment, RolloutState, TargetSample},
+    tables::{ReadTables, TablesError},
+};
+
+use super::{Cause, Finding};
+use crate::{
+    detachment::Comparison,
+    failing_requests::Advice,
+    health::{DeploymentHealth, ServiceHealth},
+};
+
+/// The conditions of `deployment`.
+pub(super) fn find<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Finding>, TablesError> {
+    let id = deployment.id();
+    let mut found = Vec::from_iter(failed_first_deploy(deployment));
+    if let Some(comparison) = Comparison::of(tables, deployment)? {
+        let cause = Cause::Detached(comparison);
+        found.push(Finding::of_deployment(&id, "restore", ConditionKind::Detached, cause));
+    }
+    if !health.state().is_broken() {
+        return Ok(found);
+    }
+
+    match missing_instances(deployment, health) {
+        Some(missing) => found.push(missing),
+        None => found.extend(failing_instances(tables, deployment, health)?),
+    }
+
+    if health.lacks_gateway {
+        let cause = Cause::NoGateway { deployment: id.clone() };
+        found.push(Finding::of_deployment(&id, "gateways", ConditionKind::NoGateway, cause));
+    }
+
+    if let Some(failing) = health.failing {
+        let advice = Advice::of(tables, deployment)?;
+        let cause = Cause::RequestsFailing { deployment: id.clone(), failing, advice };
+        found.push(Finding::of_deployment(&id, "requests", ConditionKind::RequestsFailing, cause));
+    }
+    Ok(found)
+}
+
+/// One condition for all services that lack instances, named after the worst.
+fn missing_instances(deployment: &Deployment, health: &DeploymentHealth) -> Option<Finding> {
+    let mut lacking = Vec::new();
+    for (name, service) in &health.services {
+        lacking.extend(kind_of(service).map(|kind| (kind, name, service)));
+    }
+    let count = lacking.len() as u64;
+    let (kind, name, service) = lacking.into_iter().min_by_key(|(kind, ..)| *kind)?;
+
+    let id = deployment.id();
+    let cause =
+        Cause::Service { deployment: id.clone(), name: name.clone(), health: service.clone() };
+    Some(Finding { count, ..Finding::of_deployment(&id, "instances", kind, cause) })
+}
+
+/// While a service serves, its instances on unreachable targets are left to the one condition about
+/// those targets. A machine that is down would otherwise be reported once for each pipeline.
+fn kind_of(service: &ServiceHealth) -> Option<ConditionKind> {
+    let running = service.serving + service.starting;
+    if service.is_down() {
+        Some(ConditionKind::ServiceDown)
+    } else if running == 0 && service.unknown > 0 {
+        Some(ConditionKind::ServiceUnknown)
+    } else if running + service.unknown < service.wanted {
+        Some(ConditionKind::ServiceShort)
+    } else {
+        None
+    }
+}
+
+fn failing_instances<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Option<Finding>, TablesError> {
+    let targets = TargetSample::of(tables, &health.targets(TargetHealth::Unhealthy))?;
+    if targets.count == 0 {
+        return Ok(None);
+    }
+
+    let id = deployment.id();
+    let cause = Cause::InstancesFailing { deployment: id.clone(), targets };
+    Ok(Some(Finding::of_deployment(&id, "instances", ConditionKind::InstancesFailing, cause)))
+}
+
+fn failed_first_deploy(deployment: &Deployment) -> Option<Finding> {
+    let last = deployment.history.first()?;
+    if last.end != RolloutState::RolledBack || deployment.is_in_use() || deployment.next.is_some() {
+        return None;
+    }
+
+    let id = deployment.id();
+    let cause = Cause::FirstDeployFailed { deployment: id.clone(), rollout: last.clone() };
+    Some(Finding::of_deployment(&id, "instances", ConditionKind::FirstDeployFailed, cause))
+}

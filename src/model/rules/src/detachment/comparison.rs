@@ -1,0 +1,63 @@
+//! Gathers all that a person needs to end a detachment.
+
+use swell_records::{
+    fleet::Environment,
+    pipeline::Pipeline,
+    rollout::{Deployment, TargetSample},
+    tables::{ReadTables, TablesError, key},
+};
+use swell_values::ids::{DeploymentId, ReleaseId, RolloutId};
+
+use super::{
+    Difference,
+    difference::{differences, running},
+};
+
+const RELEASES_LISTED_MAX: usize = 5;
+
+/// What the restored state says about a detached deployment, beside what runs.
+#[derive(Debug, Clone)]
+pub struct Comparison {
+    pub deployment: DeploymentId,
+    /// The stable release in the restored state.
+    pub recorded: Option<ReleaseId>,
+    /// The newest releases that targets report, newest first.
+    pub running: Vec<(ReleaseId, TargetSample)>,
+    pub differences: Vec<Difference>,
+    /// The open rollout, which ends the detachment if it succeeds.
+    pub rollout: Option<RolloutId>,
+    pub lacks_environment: bool,
+    pub lacks_pipeline: bool,
+}
+
+impl Comparison {
+    /// `None` unless `deployment` is detached.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn of<T: ReadTables>(
+        tables: &T,
+        deployment: &Deployment,
+    ) -> Result<Option<Self>, TablesError> {
+        let Some(detachment) = &deployment.detached else { return Ok(None) };
+        let environment: Option<Environment> = tables.get(&key(deployment.environment.as_str()))?;
+        let pipeline: Option<Pipeline> = tables.get(&key(deployment.pipeline.as_str()))?;
+
+        let mut newest = Vec::new();
+        for (release, targets) in
+            running(tables, deployment)?.into_iter().rev().take(RELEASES_LISTED_MAX)
+        {
+            newest.push((release, TargetSample::of(tables, &targets)?));
+        }
+
+        Ok(Some(Self {
+            deployment: deployment.id(),
+            recorded: detachment.stable.clone(),
+            running: newest,
+            differences: differences(tables, deployment)?,
+            rollout: deployment.open_rollouts().next(),
+            lacks_environment: environment.is_none(),
+            lacks_pipeline: pipeline.is_none(),
+        }))
+    }
+}

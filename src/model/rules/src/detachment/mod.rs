@@ -1,0 +1,13 @@
+//! The deployments that a restored cluster leaves alone: what is refused there, how they differ
+//! from their targets, and when they are attached again.
+
+pub(crate) mod attach;
+mod comparison;
+mod difference;
+pub(crate) mod rules;
+
+pub use self::{
+    comparison::Comparison,
+    difference::{Difference, attachable},
+    rules::{check_attached, has_stale_reports, is_earlier_task},
+};

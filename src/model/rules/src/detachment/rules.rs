@@ -1,0 +1,273 @@
+//! Refuses what is not safe for a detached deployment, and asks the questions of its first deploy.
+
+use swell_records::{
+    cluster::Cluster,
+    command::Action,
+    fleet::{
+        EnvironmentAction, FleetAction, ObservedTargets, TargetByName, is_member, lost_of, members,
+        observation::Observation,
+    },
+    pipeline::PipelineAction,
+    rejection::RuleError,
+    release::{Release, release_key},
+    restore::{Consent, Detachment, MigrationChoice, Restore, RestoreRejection},
+    rollout::{
+        Deployment, Purpose, RolloutAction, deployed::deployments_in, deployment_key,
+        deployments_of,
+    },
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
+    task::TaskAction,
+};
+use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, TargetName, TaskId};
+
+use super::{Difference, attach::detach, difference::differences};
+use crate::{access::check_operator, context::Context, placement, task};
+
+/// Refuses an action that needs to know what a detached deployment should run.
+pub(crate) fn check_action<T: ReadTables>(tables: &T, action: &Action) -> Result<(), RuleError> {
+    match action {
+        Action::Environment(EnvironmentAction::Restart { name: environment, pipeline, .. })
+        | Action::Task(TaskAction::Request { environment, pipeline, .. }) => {
+            check_attached(tables, environment, pipeline)
+        }
+        Action::Rollout(
+            RolloutAction::Reconfigure { environment, release, .. }
+            | RolloutAction::Create { environment, release, purpose: Purpose::Rollback, .. },
+        ) => check_attached(tables, environment, &release.pipeline),
+        Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => {
+            let deployment: Option<Deployment> = tables.get(&deployment_key(name, pipeline))?;
+            let detached = deployment.filter(Deployment::is_detached);
+            match detached {
+                Some(detached) => check_conflicts(tables, &detached),
+                None => Ok(()),
+            }
+        }
+        Action::Pipeline(PipelineAction::Rename { to, .. }) => {
+            check_unused(deployments_of(tables, to)?)
+        }
+        Action::Environment(EnvironmentAction::Rename { to, .. }) => {
+            check_unused(deployments_in(tables, to)?)
+        }
+        Action::Fleet(FleetAction::Drain { name, .. }) => check_drain(tables, name),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a detached deployment.
+///
+/// # Errors
+/// When the deployment is detached, or state cannot be read.
+pub fn check_attached<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+    pipeline: &PipelineName,
+) -> Result<(), RuleError> {
+    match tables.get::<Deployment>(&deployment_key(environment, pipeline))? {
+        Some(deployment) if deployment.is_detached() => Err(detached(&deployment)),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a run was created before a restore. Its agent lets it finish even if the state does not
+/// have it open, because it may be a migration.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn is_earlier_task<T: ReadTables>(tables: &T, id: TaskId) -> Result<bool, TablesError> {
+    let Some(restore) = Restore::load(tables)? else { return Ok(false) };
+    Ok(!(restore.first_task..=Cluster::load(tables)?.last_task).contains(&id.0))
+}
+
+/// Refuses to rename something to a name under which the fleet runs one of `deployments`.
+fn check_unused(deployments: Vec<Deployment>) -> Result<(), RuleError> {
+    match deployments.iter().find(|one| one.is_detached()) {
+        Some(one) => Err(detached(one)),
+        None => Ok(()),
+    }
+}
+
+/// Refuses to drain a target whose instances nothing could replace.
+fn check_drain<T: ReadTables>(tables: &T, name: &TargetName) -> Result<(), RuleError> {
+    let Some(restore) = Restore::load(tables)? else { return Ok(()) };
+    let Some(TargetByName { index, .. }) = tables.get(&key(name.as_str()))? else { return Ok(()) };
+
+    let deployments: Vec<Deployment> = tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
+    for deployment in deployments.iter().filter(|deployment| deployment.is_detached()) {
+        let may_keep =
+            !restore.surveyed.contains(index) && is_member(tables, &deployment.environment, index)?;
+        if may_keep || deployment.keeps(index) {
+            return Err(detached(deployment));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the fleet may run the deployment without the state's knowledge. That includes one that
+/// was never deployed, as long as a member of its environment has not reported. A lost member
+/// matters only if it could hold data of `release`.
+fn is_uncertain<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    release: &Release,
+) -> Result<bool, TablesError> {
+    if deployment.is_in_use() {
+        return Ok(deployment.is_detached());
+    }
+    let Some(restore) = Restore::load(tables)? else { return Ok(false) };
+
+    let mut silent = members(tables, &deployment.environment)? - restore.surveyed;
+    if release.file.service.values().all(|service| service.data.is_empty()) {
+        silent -= lost_of(tables, &silent)?;
+    }
+    Ok(!silent.is_empty())
+}
+
+/// Refuses an automatic deploy that could replace something of which the state does not know.
+pub(crate) fn check_automatic<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    release: &Release,
+) -> Result<(), RuleError> {
+    if deployment.is_detached() {
+        return Err(detached(deployment));
+    }
+    if is_uncertain(tables, deployment, release)? {
+        return Err(RestoreRejection::Unreported(deployment.environment.clone()).into());
+    }
+    Ok(())
+}
+
+/// Checks a person's deploy that may be the first after a restore, and records the answers.
+pub(crate) fn admit_deploy<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &EnvironmentName,
+    release: &ReleaseId,
+    consent: Consent,
+) -> Result<(), RuleError> {
+    let Some(restore) = Restore::load(context.tables)? else { return Ok(()) };
+    let mut deployment = context.deployment(environment, &release.pipeline)?;
+    let release = context.release(release)?;
+    if !is_uncertain(context.tables, &deployment, &release)? {
+        return Ok(());
+    }
+    if !deployment.is_detached() {
+        detach(context, &mut deployment, Detachment::default());
+    }
+    let mut detachment = deployment.detached.clone().unwrap_or_default();
+
+    if consent != Consent::default() {
+        let what = "answer the questions of a restore";
+        check_operator(&context.environment(environment)?, &context.principal, what)?;
+    }
+    if !consent.allows_older {
+        check_not_older(context.tables, &restore, &deployment, &detachment, &release)?;
+    }
+    check_conflicts(context.tables, &deployment)?;
+    if !consent.allows_empty_data {
+        check_data_located(context.tables, &deployment, &detachment, &release)?;
+    }
+
+    // An answer holds only for the deploy that it was given for.
+    if deployment.rollout.is_none() {
+        let skipped = std::mem::take(&mut detachment.skipped_migrations);
+        task::lifecycle::forget_migrations(context, &deployment.id(), &skipped)?;
+    }
+    let skipped = settle_migration(context, environment, &release, consent.migration)?;
+    detachment.skipped_migrations.extend(skipped);
+
+    deployment.detached = Some(detachment);
+    context.put_deployment(&mut deployment)
+}
+
+/// Refuses code that is older than the fleet's. The backup's code is suspect, even if it was built
+/// again, as long as a target has a lost release or has not reported.
+fn check_not_older<T: ReadTables>(
+    tables: &T,
+    restore: &Restore,
+    deployment: &Deployment,
+    detachment: &Detachment,
+    release: &Release,
+) -> Result<(), RuleError> {
+    if release.id.number < detachment.newest_release {
+        let running = ReleaseId { number: detachment.newest_release, ..release.id.clone() };
+        return Err(RestoreRejection::Older { release: release.id.clone(), running }.into());
+    }
+
+    let recorded: Option<Release> = match &detachment.stable {
+        Some(stable) => tables.get(&release_key(stable))?,
+        None => None,
+    };
+    let is_from_backup = release.id.number < restore.first_release
+        || recorded.is_some_and(|recorded| recorded.commit == release.commit);
+    let has_silent = !members(tables, &deployment.environment)?.is_subset(&restore.surveyed);
+    if is_from_backup && (has_silent || detachment.has_lost_release) {
+        return Err(RestoreRejection::MaybeOlder(release.id.clone()).into());
+    }
+    Ok(())
+}
+
+fn check_conflicts<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<(), RuleError> {
+    let conflicts = placement::data_conflicts(tables, &deployment.as_recorded())?;
+    let Some(conflict) = conflicts.into_iter().next() else { return Ok(()) };
+    let service = conflict.service;
+    Err(RestoreRejection::DataConflict { deployment: deployment.id(), service }.into())
+}
+
+/// Refuses a service with data unless every target has reported, and one of them runs the service.
+/// If none does, the data may be on a target of which neither the state nor a gateway knows.
+fn check_data_located<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    detachment: &Detachment,
+    release: &Release,
+) -> Result<(), RuleError> {
+    let is_target_missing = differences(tables, deployment)?.iter().any(|found| {
+        matches!(found, Difference::Silent(_) | Difference::Strangers(_) | Difference::Outside(_))
+    });
+
+    for (name, _) in release.file.service.iter().filter(|(_, service)| !service.data.is_empty()) {
+        let is_found = detachment.services.get(name).is_some_and(|held| held.has_data);
+        if is_target_missing || !is_found {
+            let deployment = deployment.id();
+            return Err(
+                RestoreRejection::DataUnlocated { deployment, service: name.clone() }.into()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number under which a skipped migration is recorded as done.
+fn settle_migration<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &EnvironmentName,
+    release: &Release,
+    choice: Option<MigrationChoice>,
+) -> Result<Option<TaskId>, RuleError> {
+    if !task::lifecycle::needs_migration(context.tables, release, environment)? {
+        return Ok(None);
+    }
+    match choice {
+        Some(MigrationChoice::Run) => Ok(None),
+        Some(MigrationChoice::Skip) => {
+            task::lifecycle::skip_migration(context, release, environment)
+        }
+        None => {
+            let task = release.file.deploy_to(environment).before.clone().unwrap_or_default();
+            Err(RestoreRejection::Migration { release: release.id.clone(), task }.into())
+        }
+    }
+}
+
+fn detached(deployment: &Deployment) -> RuleError {
+    RestoreRejection::Detached(deployment.id()).into()
+}
+
+/// Whether a restored state still holds reports from before the restore.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn has_stale_reports<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
+    Ok(!tables.scan::<Observation>(&Scan::all(), 1)?.is_empty()
+        || !tables.scan::<ObservedTargets>(&Scan::all(), 1)?.is_empty())
+}

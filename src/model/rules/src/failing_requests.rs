@@ -1,0 +1,161 @@
+//! Decides whether a deployment fails its users' requests, what causes that, and what would help.
+
+use swell_analysis::{Figures, is_failing};
+use swell_records::{
+    failing_requests::{FailingRequests, RequestFault},
+    fleet::EnvironmentAction,
+    rollout::{Deployment, Purpose, RestartState, RolloutHead, default_goal, irreversible_since},
+    tables::{ReadTables, TablesError, key},
+};
+use swell_values::{
+    ids::{ReleaseId, RolloutId},
+    units::{Millis, Timestamp},
+};
+use swell_wire::routing::traffic::{RECENT_WINDOW, RecentTotals};
+
+/// Number of requests without an error from which a release counts as sound.
+const SOUND_REQUESTS_MIN: u64 = 3;
+
+/// Time after which a request is in no gateway's report any more.
+const REPORTED_FOR: Millis = Millis(RECENT_WINDOW.0 + 15_000);
+
+/// Time that is allowed for a restart, whose end is not recorded.
+const RESTART_TAKES: Millis = Millis::from_secs(60);
+
+/// Returns the action which records that too many requests to `deployment` have begun or ceased to
+/// fail, judged by the last minute. Returns `None` if state is already up to date.
+pub fn failing_change(
+    deployment: &Deployment,
+    recent: &RecentTotals,
+    now: Timestamp,
+) -> Option<EnvironmentAction> {
+    let failing = if deployment.is_in_use() { judge(deployment, recent, now) } else { None };
+
+    let fault = |failing: Option<FailingRequests>| failing.map(|failing| failing.fault);
+    if fault(failing) == fault(deployment.failing) {
+        return None;
+    }
+    Some(EnvironmentAction::RecordFailingRequests {
+        name: deployment.environment.clone(),
+        pipeline: deployment.pipeline.clone(),
+        failing,
+    })
+}
+
+fn judge(
+    deployment: &Deployment,
+    recent: &RecentTotals,
+    now: Timestamp,
+) -> Option<FailingRequests> {
+    let before = deployment.current_failing();
+    let mut releases = Vec::new();
+    let mut unserved = 0;
+    let mut all = Figures::default();
+    for (release, totals) in recent.by_serving_release(deployment) {
+        let figures = totals.figures();
+        match release {
+            Some(release) => releases.push((release, figures)),
+            None if has_replaced_instances(deployment, now) => continue,
+            None => unserved = figures.errors,
+        }
+        all.requests = all.requests.saturating_add(figures.requests);
+        all.errors = all.errors.saturating_add(figures.errors);
+    }
+
+    // A lack of requests does not show that a release has recovered. Whether instances are still
+    // missing is known without requests.
+    if all.requests == 0 {
+        return before.filter(|before| before.fault != RequestFault::NoInstance);
+    }
+    if !is_failing(all, before.is_some()) {
+        return None;
+    }
+
+    let fault = if unserved > all.errors / 2 { RequestFault::NoInstance } else { blame(&releases) };
+    Some(FailingRequests { requests: all.requests, errors: all.errors, fault })
+}
+
+/// Whether the last minute may include a first start, or a start in place. A service has no
+/// instance for a moment then, as it was asked to. If that lasts, its health says that it is down.
+fn has_replaced_instances(deployment: &Deployment, now: Timestamp) -> bool {
+    let is_recent = |end: Timestamp| now.since(end) < REPORTED_FOR;
+    let has_restarted = deployment.restart.as_ref().is_some_and(|restart| {
+        restart.state == RestartState::Restarting || is_recent(restart.at.plus(RESTART_TAKES))
+    });
+    let has_deployed = deployment.history.first().is_some_and(|past| is_recent(past.at));
+
+    deployment.rollout.is_some() || has_deployed || has_restarted
+}
+
+fn blame(releases: &[(&ReleaseId, Figures)]) -> RequestFault {
+    let is_sound = |figures: &Figures| {
+        figures.requests >= SOUND_REQUESTS_MIN && figures.errors <= figures.requests / 100
+    };
+    let failing: Vec<_> =
+        releases.iter().filter(|(_, figures)| is_failing(*figures, true)).collect();
+    let [(release, _)] = failing.as_slice() else { return RequestFault::Unknown };
+
+    let is_other_sound = releases.iter().any(|(_, figures)| is_sound(figures));
+    RequestFault::Release { number: release.number, is_other_sound }
+}
+
+/// What would help a deployment whose instances or requests fail.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Advice {
+    /// Requests found no instance, which another release would not change.
+    RestoreInstances,
+    /// The old release fails, and the release of this rollout does not.
+    Promote(RolloutId),
+    /// The old release fails, and too little is known about the release of this rollout.
+    AwaitRollout(RolloutId),
+    /// This rollout is already going back.
+    AwaitRollback(RolloutId),
+    /// Both releases of a rollout fail, so the cause is probably in neither.
+    FindSharedCause,
+    /// There is no release to go back to, or an irreversible release is in the way.
+    DeployFix {
+        irreversible: Option<ReleaseId>,
+    },
+    RollBack,
+}
+
+impl Advice {
+    /// The advice for `deployment`.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Self, TablesError> {
+        let fault = deployment.current_failing().map(|failing| failing.fault);
+        if fault == Some(RequestFault::NoInstance) {
+            return Ok(Self::RestoreInstances);
+        }
+
+        if let Some(id) = deployment.rollback.or(deployment.rollout)
+            && let Some(rollout) = tables.get::<RolloutHead>(&key(id.0))?
+            && let Some(advice) = Self::during(&rollout, fault)
+        {
+            return Ok(advice);
+        }
+
+        let Some(goal) = default_goal(tables, deployment)? else {
+            return Ok(Self::DeployFix { irreversible: None });
+        };
+        Ok(match irreversible_since(tables, deployment, &goal)? {
+            None => Self::RollBack,
+            irreversible => Self::DeployFix { irreversible },
+        })
+    }
+
+    /// The advice while `rollout` runs. `None` if its release may be the cause.
+    fn during(rollout: &RolloutHead, fault: Option<RequestFault>) -> Option<Self> {
+        if rollout.purpose == Purpose::Rollback || !rollout.state.is_forward() {
+            return Some(Self::AwaitRollback(rollout.id));
+        }
+        match fault? {
+            RequestFault::Release { number, .. } if number == rollout.release.number => None,
+            RequestFault::Release { is_other_sound: true, .. } => Some(Self::Promote(rollout.id)),
+            RequestFault::Release { .. } => Some(Self::AwaitRollout(rollout.id)),
+            RequestFault::Unknown | RequestFault::NoInstance => Some(Self::FindSharedCause),
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Applies the commands that change an environment's members, undeploy a pipeline, or rename or
+//! remove an environment. The records that depend on the environment have already been checked.
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    event::{DataKey, EventKind},
+    fleet::{Environment, EnvironmentMembers, chunk::change_set, members},
+    protection::ProtectionRejection,
+    rejection::{Rejection, RuleError},
+    rollout::{Deployment, deployed::deployments_in},
+    tables::{Record, Tables, key},
+};
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName, PipelineName},
+    principal::Role,
+    subject::Subject,
+    units::Timestamp,
+};
+
+use crate::{
+    access::check_operator,
+    context::Context,
+    detachment, placement,
+    policy::freeze,
+    port_leases,
+    secret::lifecycle::{remove_values_of, rename_environment},
+    task,
+};
+
+/// Makes `after` the members of an environment that has no running rollout. New members follow the
+/// stable releases, as they do after a join. Former members are only marked as leaving.
+pub(super) fn set_members<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &mut Environment,
+    after: &RoaringBitmap,
+) -> Result<(), RuleError> {
+    let before = members(context.tables, &environment.name)?;
+    let coming = after - &before;
+    environment.leaving = &before - after;
+    environment.target_count = before.len() + coming.len();
+    let none = RoaringBitmap::new();
+    change_set::<EnvironmentMembers, _>(context.tables, &environment.name, &coming, &none)?;
+
+    let mut releases = Vec::new();
+    for deployment in deployments_in(context.tables, &environment.name)? {
+        if let Some(stable) = deployment.stable.as_ref()
+            && before != *after
+        {
+            check_not_frozen(environment, context.at)?;
+            releases.push((environment.name.clone(), context.release(stable)?));
+        }
+    }
+    port_leases::lease_all(context.tables, &coming, &releases)
+}
+
+fn check_not_frozen(environment: &Environment, now: Timestamp) -> Result<(), Rejection> {
+    if freeze(environment, now).is_some() {
+        Err(Rejection::Frozen(Subject::Environment(environment.name.clone())))
+    } else {
+        Ok(())
+    }
+}
+
+/// Removes the pipeline from the routes and the desired states. Its ports are freed at once. That
+/// is safe because an agent never gives an instance a port that another instance still uses.
+pub(super) fn undeploy<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    why: Option<&String>,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Environment(name.clone());
+    let mut deployment = context.deployment(name, pipeline)?;
+    // A restored state may lack the pipeline and the environment of a detached deployment.
+    let environment: Option<Environment> = context.tables.get(&key(name.as_str()))?;
+    if !deployment.is_detached() {
+        context.environment(name)?;
+        context.pipeline(pipeline)?;
+    }
+
+    context.check_revision(&subject, environment.as_ref().map_or(0, |known| known.revision))?;
+    if deployment.history.is_empty() && !deployment.is_detached() {
+        return Err(Rejection::NotDeployed {
+            environment: name.clone(),
+            pipeline: pipeline.clone(),
+        }
+        .into());
+    }
+
+    if let Some(environment) = &environment {
+        check_operator(environment, &context.principal, "undeploy")?;
+        check_not_frozen(environment, context.at)?;
+    } else if context.principal.role != Role::Admin {
+        // The lost environment may have been protected.
+        let environment = name.clone();
+        return Err(
+            ProtectionRejection::NotOperator { environment, what: "undeploy".into() }.into()
+        );
+    }
+
+    let event = context.event(subject.clone(), EventKind::EnvironmentPipelineUndeployed);
+    event.data(DataKey::Pipeline, pipeline).why_given(why);
+    if let Some(stable) = &deployment.stable {
+        event.data(DataKey::Release, stable);
+    }
+
+    detachment::attach::undeployed(context, &deployment)?;
+    task::lifecycle::forget(context, pipeline, name)?;
+    context.delete_deployment(&deployment)?;
+    deployment.placement = placement::after_undeploy(context.tables, &deployment)?;
+    context.keep_safeguards(name, pipeline, &deployment)?;
+
+    let targets = context.all_targets();
+    port_leases::free_all(context.tables, &targets, &DeploymentId::new(pipeline, name))?;
+    Ok(subject)
+}
+
+pub(super) fn rename<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    to: &EnvironmentName,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Environment(to.clone());
+    if context.tables.get::<Environment>(&key(to.as_str()))?.is_some() {
+        return Err(Rejection::Exists(subject).into());
+    }
+
+    let (environment, members, deployments) = take(context, name)?;
+    context.tables.put(&Environment {
+        name: to.clone(),
+        revision: context.index,
+        ..environment
+    })?;
+    change_set::<EnvironmentMembers, _>(context.tables, to, &members, &RoaringBitmap::new())?;
+    for deployment in deployments {
+        context.keep_safeguards(to, &deployment.pipeline, &deployment)?;
+    }
+
+    rename_environment(context, name, to)?;
+    task::lifecycle::relocate(context, |at, pipeline| {
+        (at == name).then(|| Some((to.clone(), pipeline.clone())))
+    })?;
+    context.event(subject.clone(), EventKind::EnvironmentRenamed).moved(name, to);
+    Ok(subject)
+}
+
+pub(super) fn remove<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+) -> Result<Subject, RuleError> {
+    take(context, name)?;
+    remove_values_of(context, name)?;
+    let subject = Subject::Environment(name.clone());
+    task::lifecycle::relocate(context, |at, _| (at == name).then_some(None))?;
+    context.event(subject.clone(), EventKind::EnvironmentRemoved);
+    Ok(subject)
+}
+
+/// Deletes an environment that runs nothing, and returns it with its members and its deployments.
+fn take<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+) -> Result<(Environment, RoaringBitmap, Vec<Deployment>), RuleError> {
+    let environment = context.environment(name)?;
+    context.check_revision(&Subject::Environment(name.clone()), environment.revision)?;
+    let members = members(context.tables, name)?;
+    let deployments = deployments_in(context.tables, name)?;
+    change_set::<EnvironmentMembers, _>(context.tables, name, &RoaringBitmap::new(), &members)?;
+    deployments
+        .iter()
+        .try_for_each(|deployment| task::lifecycle::forget(context, &deployment.pipeline, name))?;
+    deployments.iter().try_for_each(|deployment| context.delete_deployment(deployment))?;
+
+    let targets = context.all_targets();
+    for deployment in &deployments {
+        port_leases::free_all(context.tables, &targets, &deployment.id())?;
+    }
+    context.tables.delete::<Environment>(&environment.key())?;
+    Ok((environment, members, deployments))
+}

@@ -1,0 +1,75 @@
+//! Pins the images of a release's services. Their layers become artifacts, so that targets fetch
+//! them and servers retain them like any other artifact.
+
+use std::sync::Arc;
+
+use swell_pipeline_file::PipelineFile;
+use swell_records::{
+    image::find,
+    pipeline::Pipeline,
+    rejection::{Rejection, RuleError},
+    release::StoredArtifact,
+    repository::CommitId,
+    tables::{ReadTables, Tables, TablesError},
+};
+use swell_values::{image::ImageName, subject::Subject, units::ByteSize};
+
+use crate::{context::Context, release::store::store_artifact};
+
+/// The first image that a service of `file` names and the cluster lacks.
+pub(crate) fn missing<'f, T: ReadTables>(
+    tables: &T,
+    file: &'f PipelineFile,
+) -> Result<Option<&'f ImageName>, TablesError> {
+    for name in file.service.values().filter_map(|service| service.image.as_ref()) {
+        if find(tables, name.as_str())?.is_none() {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns `file` with each image name pinned to the image that it currently refers to. A name that
+/// also appears in `base` keeps the image pinned there, so that a change of settings does not also
+/// bring in a new image.
+pub(crate) fn pin<T: Tables>(
+    context: &mut Context<'_, T>,
+    pipeline: &Pipeline,
+    commit: &CommitId,
+    file: &PipelineFile,
+    base: Option<&PipelineFile>,
+) -> Result<PipelineFile, RuleError> {
+    let mut file = file.clone();
+    for service in file.service.values_mut() {
+        let mut earlier = base.into_iter().flat_map(|base| base.service.values());
+        service.pinned = earlier
+            .find(|earlier| earlier.image == service.image)
+            .and_then(|earlier| earlier.pinned.clone());
+
+        if service.pinned.is_some() {
+            continue;
+        }
+        let Some(name) = service.image.as_ref() else {
+            continue;
+        };
+        let image = find(context.tables, name.as_str())?
+            .ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
+        for layer in &image.layers {
+            let digest = layer.digest;
+            let manifest = layer.manifest;
+            let size = ByteSize(layer.size);
+            let unpacked_size = ByteSize(layer.unpacked_size);
+            let stored = StoredArtifact {
+                digest,
+                size,
+                unpacked_size,
+                manifest,
+                lost_manifest: None,
+                provenance: None,
+            };
+            store_artifact(context, pipeline, commit, &stored)?;
+        }
+        service.pinned = Some(Arc::new(image));
+    }
+    Ok(file)
+}

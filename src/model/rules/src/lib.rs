@@ -1,0 +1,60 @@
+//! The rules of Groundswell: they apply commands, and decide what the cluster does next. Only
+//! servers run them. They are pure, and time and ids arrive inside commands.
+//!
+//! `apply` is the entry point for commands. It hands each command to the module of its subject,
+//! with a `context`. In such a module, `apply` changes state, and `decide` returns the next
+//! command.
+//!
+//! The modules do not import each other in a circle. What several subjects need has a module of its
+//! own below them:
+//! - `access`, `policy`: who may act in a protected environment, and what may enter it
+//! - `assignment`: what each target should run
+//! - `branches`, `push`: the refs of a pipeline, and which pushes are built
+//! - `detachment`: the deployments that a restored cluster leaves alone
+//! - `instances`, `port_leases`, `labels`: the addresses, ports and labels of targets
+//! - `health`, `failing_requests`: how a deployment is doing now
+
+pub mod access;
+pub mod apply;
+pub mod archive;
+pub mod assignment;
+mod branches;
+pub mod build;
+pub mod certificate;
+pub mod cluster;
+pub mod condition;
+pub mod context;
+pub mod detachment;
+pub mod distribution;
+pub mod failing_requests;
+pub mod flag;
+pub mod fleet;
+mod gateway;
+pub mod health;
+pub mod identity;
+pub mod image;
+pub mod instances;
+mod labels;
+pub mod lifecycle;
+pub mod notification;
+pub mod pipeline;
+pub mod placement;
+pub mod policy;
+pub mod port_leases;
+pub mod protection;
+pub mod push;
+pub mod release;
+pub mod repository;
+pub mod restore;
+pub mod rollout;
+pub mod routing;
+pub mod secret;
+pub mod server;
+pub mod task;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+pub mod token;
+pub mod trigger;
+pub mod upgrade;

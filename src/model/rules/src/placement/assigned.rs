@@ -1,0 +1,171 @@
+//! Combines a placement with the release that each target is assigned. The result says which
+//! instances should run at this moment, also in the middle of a rollout.
+
+use std::collections::BTreeMap;
+
+use roaring::RoaringBitmap;
+use swell_pipeline_file::Service;
+use swell_records::{
+    fleet::{existing_of, members},
+    placement::{Counts, Placement, Shortfall},
+    release::{Release, release_key},
+    restore::Restore,
+    rollout::{Deployment, Rollout},
+    tables::{ReadTables, TablesError},
+};
+use swell_values::ids::{ReleaseId, ServiceName};
+
+use super::{Reported, pool};
+use crate::assignment::assigned_sets;
+
+/// The instances that the targets of a deployment should run now.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct AssignedInstances {
+    pub services: BTreeMap<ServiceName, AssignedService>,
+    /// The targets that run a service, or that hold the files of a release without services.
+    pub targets: RoaringBitmap,
+}
+
+/// The instances of one service that targets should run now.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct AssignedService {
+    pub placed: Counts,
+    /// `placed`, and the instances that still run on targets that they are leaving.
+    pub running: Counts,
+    /// The number of instances for which there is no target.
+    pub unplaced: u64,
+    pub shortfall: Option<Shortfall>,
+    pub has_data: bool,
+    /// The number of instances that a person set.
+    pub scale: Option<u32>,
+}
+
+impl AssignedService {
+    /// The number of instances that the service should have; at least one.
+    pub fn wanted(&self) -> u64 {
+        (self.placed.total() + self.unplaced).max(1)
+    }
+}
+
+impl AssignedInstances {
+    /// Reads the instances of `deployment`.
+    ///
+    /// # Errors
+    /// When state cannot be read.
+    pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Self, TablesError> {
+        Self::with(tables, deployment, &deployment.placement)
+    }
+
+    /// Reads the instances that `deployment` would have with `placement`.
+    pub(super) fn with<T: ReadTables>(
+        tables: &T,
+        deployment: &Deployment,
+        placement: &Placement,
+    ) -> Result<Self, TablesError> {
+        let rollout = deployment.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten();
+        let members = members(tables, &deployment.environment)?;
+        let mut sets = assigned_sets(deployment, rollout.as_ref(), &members);
+        if let Some(stable) = &deployment.stable {
+            // Its services are wanted even if no target is left to run them.
+            sets.entry(stable.clone()).or_default();
+        }
+
+        let mut all = Self::default();
+        let mut leading = Vec::new();
+        for (id, targets) in &sets {
+            let services = services_of(tables, id)?;
+            let leads = deployment.stable.as_ref() == Some(id)
+                || rollout.as_ref().is_some_and(|rollout| rollout.release == *id);
+            all.add_release(placement, &services, targets);
+            if leads {
+                all.add_shortfalls(placement, &services);
+                leading.push(services);
+            }
+        }
+
+        // A service that a rollout adds or drops is not missing while it has no target.
+        all.services.retain(|name, service| {
+            !service.running.is_empty() || leading.iter().all(|of| of.contains_key(name))
+        });
+        let leaving = pool::leaving(tables, &deployment.environment)?;
+        for service in all.services.values_mut() {
+            service.placed = service.placed.outside(&leaving);
+            if members.is_subset(&leaving) {
+                service.shortfall.get_or_insert(Shortfall::NoTarget { select: BTreeMap::new() });
+            }
+        }
+        let assigned = sets.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
+        all.add_kept(tables, deployment, &(deployment.keeping() - assigned))?;
+        if deployment.is_detached() {
+            all.targets |= members - Restore::load(tables)?.unwrap_or_default().surveyed;
+        }
+        Ok(all)
+    }
+
+    /// Adds what `keepers` run from before a restore. Only their reports say what that is.
+    fn add_kept<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        deployment: &Deployment,
+        keepers: &RoaringBitmap,
+    ) -> Result<(), TablesError> {
+        self.targets |= existing_of(tables, keepers)?;
+        for (name, reported) in Reported::of(tables, &deployment.id(), keepers)?.0 {
+            if reported.present.is_empty() {
+                continue;
+            }
+            let service = self.services.entry(name).or_default();
+            service.placed = service.placed.union(&reported.present);
+            service.running = service.running.union(&reported.present);
+            service.has_data |= !reported.with_data.is_empty();
+        }
+        Ok(())
+    }
+
+    fn add_release(
+        &mut self,
+        placement: &Placement,
+        services: &BTreeMap<ServiceName, Service>,
+        targets: &RoaringBitmap,
+    ) {
+        if services.is_empty() {
+            self.targets |= targets;
+        }
+        for (name, settings) in services {
+            let running = placement.running(name, settings, targets);
+            let placed = match placement.entry(name, settings) {
+                Some(entry) => entry.placed.within(targets),
+                None => running.clone(),
+            };
+            self.targets |= running.targets();
+
+            let service = self.services.entry(name.clone()).or_default();
+            service.placed = service.placed.union(&placed);
+            service.running = service.running.union(&running);
+            service.has_data |= !settings.data.is_empty();
+            service.scale = service.scale.or(placement.scale(name, settings.instances));
+        }
+    }
+
+    fn add_shortfalls(&mut self, placement: &Placement, services: &BTreeMap<ServiceName, Service>) {
+        for (name, settings) in services {
+            let Some(entry) = placement.entry(name, settings) else { continue };
+            let unplaced = entry.wanted.saturating_sub(entry.placed.total());
+
+            let service = self.services.entry(name.clone()).or_default();
+            service.unplaced = service.unplaced.max(unplaced);
+            if service.shortfall.is_none() {
+                service.shortfall = entry.shortfall.clone();
+            }
+        }
+    }
+}
+
+/// The services of a release. Empty if state lacks the release.
+pub(super) fn services_of<T: ReadTables>(
+    tables: &T,
+    release: &ReleaseId,
+) -> Result<BTreeMap<ServiceName, Service>, TablesError> {
+    let release: Option<Release> = tables.get(&release_key(release))?;
+    Ok(release.map(|release| release.file.service).unwrap_or_default())
+}

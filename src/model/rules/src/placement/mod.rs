@@ -1,0 +1,41 @@
+//! The placement of a deployment: on which targets each service runs, and how many times on each.
+//! Desired states, health, rollouts, drains, tasks, logs and secrets all read this one placement.
+//!
+//! - `counts`, `binding`, `state`: what is stored
+//! - `pool`, `reported`, `assigned`: what the rules read
+//! - `decide`, with `spread` and `bind`: where instances should run
+//! - `update`, `apply`, `moves`: the commands that change a placement
+//! - `outage`, `effects`, `preview`: what a change would do to running services
+//! - `rollouts`, `restored`: what rollouts and restores ask of a placement
+
+pub(crate) mod apply;
+mod assigned;
+mod bind;
+mod decide;
+pub(crate) mod departures;
+mod moves;
+pub(crate) mod outage;
+mod pool;
+mod preview;
+mod reported;
+mod restored;
+pub(crate) mod rollouts;
+mod spread;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+pub(crate) mod update;
+
+pub use self::{
+    assigned::{AssignedInstances, AssignedService},
+    decide::due_actions,
+    preview::{ReleaseChange, release_changes},
+    restored::{DataConflict, data_conflicts, matches_reports},
+};
+pub(crate) use self::{
+    decide::{live_services, place},
+    reported::Reported,
+    restored::after_undeploy,
+};

@@ -1,0 +1,168 @@
+//! Applies a person's move of an instance with data. No other rule takes a binding from a target.
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    event::{DataKey, EventKind},
+    fleet::{Target, connected_of, existing_of},
+    placement::{Binding, BoundData, DataMove, MovedData, PlacementRejection},
+    rejection::RuleError,
+    rollout::Deployment,
+    tables::{ReadTables, Tables, key},
+    token::grant::joined_labels,
+};
+use swell_values::{ids::ServiceName, subject::Subject};
+
+use super::{Reported, live_services, pool::Pool, update};
+use crate::context::{Context, invalid};
+
+pub(super) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    request: &DataMove,
+) -> Result<Subject, RuleError> {
+    let id = &request.deployment;
+    context.environment(&id.environment)?;
+    let mut deployment = context.deployment(&id.environment, &id.pipeline)?;
+    let Some(data) = deployment.placement.data.get(&request.service).cloned() else {
+        let service = request.service.clone();
+        return Err(PlacementRejection::NotBound { deployment: id.clone(), service }.into());
+    };
+    let to = context.target(&request.to)?;
+    let from = source(context, &deployment, request, &data, to.index)?;
+    let former: Option<Target> = context.tables.get(&key(from))?;
+
+    let subject = Subject::Environment(id.environment.clone());
+    for service in sharing(&deployment, &data, from) {
+        if let Some(former) = &former {
+            check_stopped(context.tables, &deployment, &service, former, to.index)?;
+        }
+        check_destination(context.tables, &deployment, &service, from, &to)?;
+
+        let data = deployment.placement.data.entry(service.clone()).or_default();
+        let binding = new_binding(data, from, request.data, context.index);
+        data.rebind(from, to.index, binding);
+        context
+            .event(subject.clone(), EventKind::EnvironmentDataMoved)
+            .moved(former.as_ref().map_or("", |former| former.info.name.as_str()), &to.info.name)
+            .data(DataKey::Pipeline, &id.pipeline)
+            .data(DataKey::Service, &service)
+            .data(DataKey::Data, request.data.name())
+            .why_given(request.why.as_ref());
+    }
+    update::deployment(context, &mut deployment)?;
+    Ok(subject)
+}
+
+/// The target whose instance the request means.
+fn source<T: Tables>(
+    context: &Context<'_, T>,
+    deployment: &Deployment,
+    request: &DataMove,
+    data: &BoundData,
+    to: u32,
+) -> Result<u32, RuleError> {
+    let owners = data.owners();
+    if let Some(name) = &request.from {
+        let from = context.target(name)?.index;
+        if !owners.contains(from) {
+            return Err(invalid("from", format!("{} has no data on {name}", request.service)));
+        }
+        return Ok(from);
+    }
+    if owners.contains(to) {
+        return Ok(to);
+    }
+
+    // A removed target has no name that a person could give, so it comes first.
+    let removed = &owners - existing_of(context.tables, &owners)?;
+    let oldest_removed = data.order.iter().copied().find(|target| removed.contains(*target));
+    let reported = Reported::of(context.tables, &deployment.id(), &owners)?;
+    let stopped = &owners - reported.service(&request.service).targets;
+    let only = |targets: &RoaringBitmap| if targets.len() == 1 { targets.min() } else { None };
+
+    let found = oldest_removed.or(removed.min()).or(only(&owners)).or(only(&stopped));
+    found.ok_or_else(|| {
+        invalid("from", format!("{} has data on several targets; name one", request.service))
+    })
+}
+
+/// The services that use one of the directories of `data` on `target`. They move together.
+fn sharing(deployment: &Deployment, data: &BoundData, target: u32) -> Vec<ServiceName> {
+    let shares = |other: &BoundData| {
+        other.on(target).is_some()
+            && (other == data || !other.directories.is_disjoint(&data.directories))
+    };
+    let all = deployment.placement.data.iter();
+    all.filter(|(_, other)| shares(other)).map(|(service, _)| service.clone()).collect()
+}
+
+/// Rejects the move while the old instance may still change its data.
+fn check_stopped<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+    from: &Target,
+    to: u32,
+) -> Result<(), RuleError> {
+    let reported = Reported::of(tables, &deployment.id(), &[from.index].into())?.service(service);
+    let mut entries = deployment.placement.entries(service);
+    let is_placed = entries.any(|entry| entry.running().on(from.index) > 0);
+
+    let binding = deployment.placement.binding(service, from.index);
+    let was_move_in_vain = binding.is_some_and(|binding| binding.number > 0)
+        && !reported.targets.is_empty()
+        && reported.with_data.is_empty()
+        && !connected_of(tables, &reported.targets)?.is_empty();
+
+    let may_run = if from.index == to || was_move_in_vain {
+        // The instance is refused its directory, because that was lost or never copied.
+        !reported.serving.is_empty()
+    } else {
+        !reported.targets.is_empty() || is_placed && !deployment.is_detached()
+    };
+    if may_run {
+        let target = from.info.name.clone();
+        return Err(PlacementRejection::NotStopped { service: service.clone(), target }.into());
+    }
+    Ok(())
+}
+
+/// Rejects a destination that could not run the instance.
+fn check_destination<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+    from: u32,
+    to: &Target,
+) -> Result<(), RuleError> {
+    let name = &to.info.name;
+    if from == to.index {
+        return Ok(());
+    }
+    let data = deployment.placement.data.get(service);
+    if data.is_some_and(|data| data.owners().contains(to.index)) {
+        return Err(invalid("to", format!("{name} has the data of another instance of {service}")));
+    }
+
+    let pool = Pool::of(tables, &deployment.environment)?;
+    if !pool.members.contains(to.index) || pool.leaving.contains(to.index) {
+        return Err(invalid("to", format!("{name} is not a target of {}", deployment.environment)));
+    }
+    let live = live_services(tables, deployment, None)?;
+    if let Some(live) = live.iter().find(|live| live.name == *service)
+        && !deployment.is_detached()
+        && !to.is_selected_by(&live.settings.select)
+    {
+        let labels = joined_labels(&live.settings.select);
+        return Err(invalid("to", format!("{service} selects {labels}, which {name} lacks")));
+    }
+    Ok(())
+}
+
+fn new_binding(data: &BoundData, from: u32, moved: MovedData, number: u64) -> Binding {
+    if moved == MovedData::Empty {
+        return Binding { number, starts_empty: true, ..Binding::default() };
+    }
+    let known = data.on(from).map(|binding| &binding.existing);
+    let existing = known.filter(|known| !known.is_empty()).unwrap_or(&data.directories);
+    Binding { number, existing: existing.clone(), starts_empty: false }
+}

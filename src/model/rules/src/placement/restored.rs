@@ -1,0 +1,93 @@
+//! Compares a placement that came from a backup with the instances that targets report.
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    cluster::Cluster,
+    placement::Placement,
+    rollout::Deployment,
+    tables::{ReadTables, TablesError},
+};
+use swell_values::ids::ServiceName;
+
+use super::{AssignedInstances, Reported};
+
+/// A service whose data is reported in another place than the state says.
+#[derive(Debug, Clone, PartialEq)]
+pub struct DataConflict {
+    pub service: ServiceName,
+    /// The bound targets that report no instance.
+    pub bound: RoaringBitmap,
+    /// The targets that report an instance with data, but are not bound.
+    pub reported: RoaringBitmap,
+}
+
+/// Whether the targets report exactly the instances that the placement gives them.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn matches_reports<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<bool, TablesError> {
+    let mut reported = reported_anywhere(tables, deployment)?.0;
+    for (name, service) in AssignedInstances::of(tables, deployment)?.services {
+        if reported.remove(&name).unwrap_or_default().present != service.running {
+            return Ok(false);
+        }
+    }
+    Ok(reported.values().all(|service| service.present.is_empty()))
+}
+
+/// The services whose data seems to have moved since the backup. Further instances beside the
+/// bound ones are no conflict: the next deploy binds them where they run.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn data_conflicts<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Vec<DataConflict>, TablesError> {
+    let mut conflicts = Vec::new();
+    if deployment.placement.data.is_empty() {
+        return Ok(conflicts);
+    }
+
+    let all = reported_anywhere(tables, deployment)?;
+    for (service, data) in &deployment.placement.data {
+        let with_data = all.service(service).with_data;
+        let bound = data.owners() - &with_data;
+        let reported = with_data - data.owners();
+        if !bound.is_empty() && !reported.is_empty() {
+            conflicts.push(DataConflict { service: service.clone(), bound, reported });
+        }
+    }
+    Ok(conflicts)
+}
+
+/// What remains of a placement when its deployment stops. The reports of a detached deployment are
+/// the last trace of data that the backup did not know, so that data is bound now.
+pub(crate) fn after_undeploy<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Placement, TablesError> {
+    let mut placement = deployment.placement.at_rest();
+    if !deployment.is_detached() {
+        return Ok(placement);
+    }
+    for (service, reported) in reported_anywhere(tables, deployment)?.0 {
+        if !reported.with_data.is_empty() {
+            placement.data.entry(service).or_default().bind(&reported.with_data);
+        }
+    }
+    Ok(placement)
+}
+
+/// Includes targets outside the environment, whose members the backup may have wrong too.
+fn reported_anywhere<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Reported, TablesError> {
+    let mut targets = RoaringBitmap::new();
+    targets.insert_range(0..Cluster::load(tables)?.next_target);
+    Reported::of(tables, &deployment.id(), &targets)
+}

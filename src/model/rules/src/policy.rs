@@ -1,0 +1,291 @@
+//! Decides whether a release may enter an environment, and what its rollout still waits for.
+//! Changes nothing.
+
+use swell_records::{
+    cluster::Cluster,
+    fleet::{Environment, connected},
+    health::HealthState,
+    protection::{Clearance, Promotion, Protection, ProtectionRejection},
+    rejection::RuleError,
+    release::{Release, release_key},
+    rollout::{
+        BlockReason, Deployment, Purpose, RolloutHead, RolloutState, deployment_key, deployments_of,
+    },
+    secret::{ReleaseSecrets, matches_branch},
+    tables::{ReadTables, TablesError},
+};
+use swell_values::{
+    principal::{Principal, Role},
+    units::{Millis, Timestamp},
+};
+
+use crate::{access::check_operator, health::DeploymentHealth};
+
+/// Rejects a release that could never enter `environment`, even after waiting or with approvals.
+/// Returns the requirements that a new rollout already meets.
+///
+/// # Errors
+/// The requirement that the release does not meet.
+pub fn check_entry<T: ReadTables>(
+    tables: &T,
+    environment: &Environment,
+    release: &Release,
+    purpose: Purpose,
+    is_forced: bool,
+) -> Result<Clearance, RuleError> {
+    let name = &environment.name;
+    let protection = &environment.policy.protection;
+    let id = &release.id;
+    // `planning::check_release` already limits a rollback to releases that ran here.
+    if purpose == Purpose::Rollback {
+        return Ok(Clearance::default());
+    }
+
+    let deployments = deployments_of(tables, &id.pipeline)?;
+    let here = deployments.iter().find(|deployment| deployment.environment == *name);
+    let ran_here = here.is_some_and(|here| here.has_run(id));
+    if !ran_here
+        && !is_forced
+        && let Some(other) =
+            deployments.iter().find(|other| other.environment != *name && other.is_quarantined(id))
+    {
+        return Err(ProtectionRejection::QuarantinedElsewhere {
+            release: id.clone(),
+            other: other.environment.clone(),
+        }
+        .into());
+    }
+
+    let wants_approval = release.file.deploy.get(name).is_some_and(|deploy| deploy.approval);
+    let mut clearance = Clearance {
+        is_forced,
+        wants_approval,
+        authors: release.authors.clone(),
+        ..Clearance::default()
+    };
+    let stable = here
+        .and_then(|here| here.stable.as_ref())
+        .map(|id| tables.get::<Release>(&release_key(id)))
+        .transpose()?
+        .flatten();
+    let same_build = stable.filter(|stable| stable.build == release.build);
+    clearance.is_unchanged = same_build.as_ref().is_some_and(|stable| stable.file == release.file);
+
+    if !protection.branches.is_empty() && !clearance.is_unchanged {
+        let git_ref = ReleaseSecrets::load(tables, id)?.git_ref;
+        if !git_ref.is_some_and(|git_ref| matches_branch(&protection.branches, &git_ref)) {
+            let branches = protection.branches.iter().cloned().collect();
+            return Err(ProtectionRejection::Branch {
+                environment: name.clone(),
+                release: id.clone(),
+                branches,
+            }
+            .into());
+        }
+    }
+
+    // An administrator's change of settings needs no promotion, because the settings are specific
+    // to this environment and no other environment could test them.
+    let is_exempt = ran_here
+        || clearance.is_unchanged
+        || same_build.is_some() && release.by.role == Role::Admin;
+    if is_exempt {
+        clearance.promotion.clone_from(&protection.promotion);
+    }
+    Ok(clearance)
+}
+
+/// Makes the checks of [`check_entry`], and those that only a new rollout needs. `by` is the
+/// requester, if known.
+///
+/// # Errors
+/// The requirement that the release does not meet.
+pub fn check_request<T: ReadTables>(
+    tables: &T,
+    environment: &Environment,
+    release: &Release,
+    purpose: Purpose,
+    is_forced: bool,
+    by: Option<&Principal>,
+    now: Timestamp,
+) -> Result<Clearance, RuleError> {
+    let mut clearance = check_entry(tables, environment, release, purpose, is_forced)?;
+    let protection = &environment.policy.protection;
+    if purpose == Purpose::Rollback || !protection.is_set() {
+        return Ok(clearance);
+    }
+
+    // Any developer can create a pipeline, and then controls the contents of its branches. An
+    // operator or an approver must therefore admit its first deploy.
+    let here: Option<Deployment> =
+        tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
+    if let Some(by) = by
+        && protection.approvals == 0
+        && here.is_none_or(|here| here.stable.is_none())
+    {
+        check_operator(environment, by, "deploy a pipeline for the first time")?;
+    }
+    if clearance.promotion.is_none()
+        && promotion_left(tables, environment, release, now)? == Some(Millis(0))
+    {
+        clearance.promotion.clone_from(&protection.promotion);
+    }
+    Ok(clearance)
+}
+
+/// How much longer `release` must stay healthy in the environment from which `environment`
+/// promotes. None while the release is not healthy there.
+///
+/// # Errors
+/// When the release is not the stable release there. State does not record whether a replaced
+/// release had been healthy.
+pub fn promotion_left<T: ReadTables>(
+    tables: &T,
+    environment: &Environment,
+    release: &Release,
+    now: Timestamp,
+) -> Result<Option<Millis>, RuleError> {
+    let Some(Promotion { from, healthy_for }) = &environment.policy.protection.promotion else {
+        return Ok(Some(Millis(0)));
+    };
+    let id = &release.id;
+    let refusal = || ProtectionRejection::NotPromoted {
+        environment: environment.name.clone(),
+        release: id.clone(),
+        from: from.clone(),
+    };
+    let there: Option<Deployment> = tables.get(&deployment_key(from, &id.pipeline))?;
+    let there = there
+        .filter(|there| there.stable.as_ref() == Some(id) && !there.is_quarantined(id))
+        .ok_or_else(refusal)?;
+    let deploys = there.history.iter().filter(|past| past.end == RolloutState::Deployed);
+    let since = deploys.take_while(|past| past.release == *id).last().ok_or_else(refusal)?.at;
+
+    // The healthy time restarts when healing had to replace instances that hung.
+    let since = there.healing.as_ref().map_or(since, |healing| healing.at.max(since));
+    let is_healthy = there.failing.is_none()
+        && DeploymentHealth::of(tables, &there, &connected(tables)?)?.state()
+            == HealthState::Healthy;
+    Ok(is_healthy.then(|| Millis(healthy_for.0.saturating_sub(now.since(since).0))))
+}
+
+/// The number of people who must approve a deploy. If the pusher is unknown, one more approval is
+/// needed, because one of the approvers could be the pusher.
+pub fn approvals_needed(protection: &Protection, clearance: &Clearance) -> u32 {
+    match protection.approvals.max(clearance.wants_approval.into()) {
+        _ if clearance.is_unchanged => 0,
+        needed @ 1.. if !clearance.authors.has_pusher => needed + 1,
+        needed => needed,
+    }
+}
+
+/// The number of approvals that `rollout` lacks. An approval does not count if its author is no
+/// longer an approver.
+pub fn approvals_missing(protection: &Protection, rollout: &RolloutHead) -> u32 {
+    let counted =
+        rollout.clearance.approvals.iter().filter(|given| is_approver(protection, &given.by.name));
+    let needed = if rollout.purpose == Purpose::Deploy {
+        approvals_needed(protection, &rollout.clearance)
+    } else {
+        0
+    };
+    needed.saturating_sub(counted.count() as u32)
+}
+
+fn is_approver(protection: &Protection, name: &str) -> bool {
+    protection.approvers.is_empty() || protection.approvers.contains(name)
+}
+
+/// Refuses a person who may not approve `rollout` now.
+///
+/// # Errors
+/// The reason, with what is needed.
+pub fn check_approver(
+    environment: &Environment,
+    rollout: &RolloutHead,
+    by: &Principal,
+) -> Result<(), ProtectionRejection> {
+    let protection = &environment.policy.protection;
+    let name = by.name.clone();
+    let id = rollout.id;
+    if rollout.state != RolloutState::Blocked || approvals_missing(protection, rollout) == 0 {
+        return Err(ProtectionRejection::NotAwaited(id, "an approval".to_owned()));
+    }
+    if rollout.clearance.authors.names.contains(&name) {
+        return Err(ProtectionRejection::OwnRelease { name, rollout: id });
+    }
+
+    if !by.role.is_person() || !by.role.allows(Role::Developer) || !is_approver(protection, &name) {
+        let approvers =
+            protection.approvers.difference(&rollout.clearance.authors.names).cloned().collect();
+        return Err(ProtectionRejection::NotApprover {
+            name,
+            environment: environment.name.clone(),
+            approvers,
+        });
+    }
+
+    if rollout.clearance.approvals.iter().any(|given| given.by.name == name) {
+        return Err(ProtectionRejection::ApprovedAlready { name, rollout: id });
+    }
+    Ok(())
+}
+
+/// The requirement of `environment` that `rollout` still waits for.
+pub fn unmet_demand(environment: &Environment, rollout: &RolloutHead) -> Option<BlockReason> {
+    let protection = &environment.policy.protection;
+    let promotion = protection
+        .promotion
+        .as_ref()
+        .filter(|promotion| rollout.clearance.promotion.as_ref() != Some(promotion));
+    match (promotion, approvals_missing(protection, rollout)) {
+        _ if rollout.purpose == Purpose::Rollback => None,
+        (Some(promotion), _) => Some(BlockReason::Promotion(promotion.clone())),
+        (None, 0) => None,
+        (None, missing) => {
+            let Clearance { authors, approvals, .. } = &*rollout.clearance;
+            let is_left = |name: &&String| {
+                !authors.names.contains(*name)
+                    && !approvals.iter().any(|given| given.by.name == **name)
+            };
+            let approvers = (!protection.approvers.is_empty())
+                .then(|| protection.approvers.iter().filter(is_left).cloned().collect());
+            Some(BlockReason::Approval { missing, approvers, is_pusher_known: authors.has_pusher })
+        }
+    }
+}
+
+/// The freeze of `environment` at `now`, which is either a manual freeze or a freeze window.
+pub fn freeze(environment: &Environment, now: Timestamp) -> Option<BlockReason> {
+    let open = environment.policy.freeze_windows.iter().filter(|window| window.freezes(now));
+    let window = open.max_by_key(|window| window.period.until).map(|window| BlockReason::Window {
+        name: window.name.clone(),
+        until: window.period.until,
+    });
+    environment.frozen.clone().map(BlockReason::Frozen).or(window)
+}
+
+/// The current time according to state. Returns zero without reading state if `environment` has
+/// neither freeze windows nor a promotion requirement.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn time_for<T: ReadTables>(
+    tables: &T,
+    environment: &Environment,
+) -> Result<Timestamp, TablesError> {
+    let is_needed = !environment.policy.freeze_windows.is_empty()
+        || environment.policy.protection.promotion.is_some();
+    Ok(if is_needed { Cluster::load(tables)?.clock.real() } else { Timestamp(0) })
+}
+
+/// The demand or the freeze of `environment` that keeps the deploy `rollout` from starting.
+pub fn policy_block(
+    environment: &Environment,
+    rollout: &RolloutHead,
+    now: Timestamp,
+) -> Option<BlockReason> {
+    let frozen =
+        if rollout.clearance.freeze_override.is_none() { freeze(environment, now) } else { None };
+    unmet_demand(environment, rollout).or(frozen)
+}

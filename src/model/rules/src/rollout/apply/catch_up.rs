@@ -1,0 +1,146 @@
+//! Decides which targets become stragglers when a rollout ends, and applies the steps that move
+//! them to the stable release. See [`crate::rollout::stragglers`].
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    event::{DataKey, EventKind},
+    fleet::{ObservedSets, cordoned_of},
+    rejection::{AvailabilityViolation, Rejection, RuleError},
+    rollout::{Deployment, Quarantined, Rollout},
+    tables::Tables,
+};
+use swell_values::{
+    check::{Check, is_enforced},
+    ids::{EnvironmentName, PipelineName, ReleaseId},
+    subject::Subject,
+};
+
+use crate::{
+    assignment::assigned_release,
+    context::{Context, invalid},
+    rollout::stragglers::{Pace, is_straggler},
+};
+
+/// Assigns the stable release to stragglers. Rejects a step that makes more targets unavailable
+/// than allowed. The `given_up` targets missed the deadline of their step and no longer count as
+/// unavailable.
+pub(crate) fn catch_up<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    targets: &RoaringBitmap,
+    given_up: &RoaringBitmap,
+) -> Result<Subject, RuleError> {
+    let subject = Subject::Environment(name.clone());
+    let mut deployment = context.deployment(name, pipeline)?;
+    if let Some(holder) = deployment.running_rollout() {
+        return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
+    }
+    if let Some(Quarantined { release, rollout, .. }) = deployment.quarantine_of_stable().cloned() {
+        return Err(Rejection::Quarantined { release, environment: subject, rollout }.into());
+    }
+
+    let Some(pace) = Pace::of(context.tables, &deployment)? else {
+        return Err(Rejection::NotFound(subject).into());
+    };
+    if !targets.is_subset(&deployment.stragglers) {
+        return Err(invalid(
+            "targets",
+            "some of the targets are not waiting to catch up with the stable release",
+        ));
+    }
+    if !cordoned_of(context.tables, targets)?.is_empty() {
+        return Err(invalid("targets", "a cordoned target keeps its release"));
+    }
+
+    let observed = ObservedSets::of(context.tables, &deployment.id(), targets)?;
+    let mut stopping = RoaringBitmap::new();
+    for index in targets {
+        let retained = deployment.retained.iter().find(|(_, targets)| targets.contains(index));
+        let release = retained.and_then(|(release, _)| release.clone());
+        let serves_kept = deployment.keeps(index) && observed.serving.contains(index);
+        if serves_kept || is_straggler(&observed, index, release.as_ref()) {
+            stopping.insert(index);
+        }
+        deployment.stop_retaining(index);
+    }
+
+    let at_risk = &(&pace.at_risk - given_up) | &stopping;
+    if !stopping.is_empty() && is_enforced(Check::Availability) {
+        let unavailable = at_risk.len();
+        let max = u64::from(pace.max_unavailable);
+        let zones = pace.zones(context.tables, &at_risk)?.len() as u64;
+        let bound = match (unavailable > max, zones > 1) {
+            (true, _) => Some(AvailabilityViolation::Targets { unavailable, max }),
+            (false, true) => Some(AvailabilityViolation::Zones(zones)),
+            (false, false) => None,
+        };
+        if let Some(bound) = bound {
+            return Err(Rejection::TooManyUnavailable { subject, bound }.into());
+        }
+    }
+
+    deployment.catching_up = at_risk | ((pace.lost & &deployment.catching_up) - given_up);
+    context.put_deployment(&mut deployment)?;
+    if !targets.is_empty() {
+        let event = context.event(subject.clone(), EventKind::EnvironmentTargetsCaughtUp);
+        event.data(DataKey::Pipeline, pipeline).data(DataKey::Targets, targets.len());
+    }
+    Ok(subject)
+}
+
+/// Moves `target`, which `rollout` did not move, to the stable release when the rollout ends. The
+/// target changes at once, unless that would stop a release that it serves. In that case it becomes
+/// a straggler.
+///
+/// Without a stable release every target stops at once, because stragglers would never take a step.
+/// `observed` must include the target.
+pub(super) fn follow_stable(
+    deployment: &mut Deployment,
+    rollout: &Rollout,
+    observed: &ObservedSets,
+    stable: Option<&ReleaseId>,
+    target: u32,
+) {
+    let assigned = assigned_release(deployment, Some(rollout), target);
+    let stops = rollout.settings.in_place && stable.is_some() && assigned.as_ref() != stable;
+    // A target that has been away since a restore may serve without any report.
+    if stops && (deployment.is_detached() || is_straggler(observed, target, assigned.as_ref())) {
+        deployment.retain(target, assigned);
+        deployment.stragglers.insert(target);
+    } else {
+        deployment.stop_retaining(target);
+    }
+}
+
+/// Moves `target`, which was uncordoned, to the stable release. The target becomes a straggler if
+/// the change would stop a release that it serves, or if a rollback is leaving the stable release.
+/// Otherwise it changes at once. Returns whether the target had been retained on a release.
+pub(crate) fn follow_again<T: Tables>(
+    context: &Context<'_, T>,
+    deployment: &mut Deployment,
+    target: u32,
+) -> Result<bool, RuleError> {
+    let Some((release, _)) =
+        deployment.retained.iter().find(|(_, targets)| targets.contains(target)).cloned()
+    else {
+        return Ok(false);
+    };
+    let mut in_place = false;
+    for id in release.iter().chain(&deployment.stable) {
+        in_place |= context.release(id)?.file.starts_in_place();
+    }
+
+    let observed = ObservedSets::of(context.tables, &deployment.id(), &[target].into())?;
+    // A waiting rollback needs its own check, because it quarantines the stable release only when
+    // it starts.
+    let is_suspect = deployment.rollback.is_some() || deployment.quarantine_of_stable().is_some();
+    let serves = deployment.keeps(target) || is_straggler(&observed, target, release.as_ref());
+    let must_wait = is_suspect || in_place && serves;
+    if must_wait && release != deployment.stable {
+        deployment.stragglers.insert(target);
+    } else {
+        deployment.stop_retaining(target);
+    }
+    Ok(true)
+}

@@ -1,0 +1,220 @@
+//! Adds to a rollout's event the reason why the rollout is waiting, is rolling back or has ended.
+
+use swell_analysis::{Assessment, Finding, Symptom};
+use swell_records::{
+    event::DataKey,
+    rollout::{
+        BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, RollbackReason,
+        Verdict,
+    },
+};
+
+use crate::context::Draft;
+
+/// A reason that can be written into an event. A stable code and any numbers go into the event's
+/// data, and a person's comment goes into its `why`.
+pub(crate) trait EventReason {
+    fn describe(&self, event: &mut Draft);
+}
+
+impl EventReason for Evidence {
+    fn describe(&self, event: &mut Draft) {
+        match self {
+            Evidence::Converged { healthy, failed, down_before, left_out } => {
+                event
+                    .data(DataKey::Reason, "converged")
+                    .data(DataKey::Healthy, healthy)
+                    .data(DataKey::Failed, failed);
+                event.data(DataKey::DownBefore, down_before).data(DataKey::LeftOut, left_out);
+            }
+            Evidence::Baked { healthy, changed, duration } => {
+                event
+                    .data(DataKey::Reason, "baked")
+                    .data(DataKey::Healthy, healthy)
+                    .data(DataKey::Changed, changed)
+                    .data(DataKey::DurationMs, duration.0);
+            }
+            Evidence::TooManyFailures { failed, max_failures, cause } => {
+                event
+                    .data(DataKey::Reason, "too-many-failures")
+                    .data(DataKey::Failed, failed.count)
+                    .data(DataKey::MaxFailures, max_failures);
+                describe_cause(cause.as_ref(), event);
+            }
+            Evidence::NoneHealthy { failed, cause } => {
+                event.data(DataKey::Reason, "none-healthy").data(DataKey::Failed, failed.count);
+                describe_cause(cause.as_ref(), event);
+            }
+            Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
+                event.data(DataKey::Reason, "unavailability-exhausted");
+                event
+                    .data(DataKey::Unchanged, unchanged.count)
+                    .data(DataKey::Unavailable, unavailable.count);
+            }
+            Evidence::Traffic(traffic) => {
+                let Assessment { finding, new, .. } = traffic.assessment;
+                let reason = match finding {
+                    Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => {
+                        "more-errors"
+                    }
+                    Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => {
+                        "slower"
+                    }
+                    Finding::TooFewRequests => "not-judged",
+                    Finding::Leaning | Finding::Fine => "no-worse",
+                };
+                event
+                    .data(DataKey::Reason, reason)
+                    .data(DataKey::Service, &traffic.service)
+                    .data(DataKey::Traffic, traffic.weight);
+                event.data(DataKey::Requests, new.requests).data(DataKey::Failed, new.errors);
+            }
+            Evidence::Fuse(fuse) => {
+                event
+                    .data(DataKey::Reason, "fuse-blown")
+                    .data(DataKey::Service, &fuse.service)
+                    .data(DataKey::Gateway, &fuse.gateway);
+            }
+            Evidence::GatewaysSilent { names, .. } => {
+                event
+                    .data(DataKey::Reason, "gateways-silent")
+                    .data(DataKey::Gateway, names.join(", "));
+            }
+            Evidence::Http { requests, failed, .. } => {
+                event
+                    .data(DataKey::Reason, "http-checked")
+                    .data(DataKey::Requests, requests)
+                    .data(DataKey::Failed, failed);
+            }
+            Evidence::Query { result: QueryResult::Unanswered(_), .. } => {
+                event.data(DataKey::Reason, "query-unanswered");
+            }
+            Evidence::Query { .. } => {
+                event.data(DataKey::Reason, "query-answered");
+            }
+            Evidence::Task { name, exit, .. } => {
+                event.data(DataKey::Reason, "task").data(DataKey::Task, name);
+                if let Some(exit) = exit {
+                    event.why(format!("{name} {exit}"));
+                }
+            }
+            Evidence::Promoted { by, why } => {
+                event
+                    .data(DataKey::Reason, "promoted")
+                    .data(DataKey::By, by)
+                    .why_given(why.as_ref());
+            }
+        }
+    }
+}
+
+fn describe_cause(cause: Option<&FailureCause>, event: &mut Draft) {
+    match cause {
+        Some(FailureCause::Reported(why)) => event.why(why),
+        Some(FailureCause::Deadline(deadline)) => event.data(DataKey::DeadlineMs, deadline.0),
+        None => event,
+    };
+}
+
+impl EventReason for BlockReason {
+    fn describe(&self, event: &mut Draft) {
+        match self {
+            BlockReason::Rollout(id) => {
+                event.data(DataKey::Reason, "rollout").data(DataKey::Rollout, id)
+            }
+            BlockReason::Window { name, .. } => {
+                event.data(DataKey::Reason, "freeze-window").data(DataKey::Window, name)
+            }
+            BlockReason::Promotion(_) => event.data(DataKey::Reason, "promotion"),
+            BlockReason::Approval { .. } => event.data(DataKey::Reason, "approval"),
+            BlockReason::Restart => event.data(DataKey::Reason, "restart"),
+            BlockReason::Planning => event.data(DataKey::Reason, "planning"),
+            BlockReason::Frozen(freeze) => {
+                event.data(DataKey::Reason, "frozen").data(DataKey::By, &freeze.by).why(&freeze.why)
+            }
+        };
+    }
+}
+
+impl EventReason for PauseReason {
+    fn describe(&self, event: &mut Draft) {
+        match self {
+            PauseReason::Requested(why) => {
+                event.data(DataKey::Reason, "requested").why_given(why.as_ref());
+            }
+            PauseReason::Irreversible(evidence) => {
+                evidence.describe(event);
+                event.data(DataKey::Reason, "irreversible");
+            }
+            PauseReason::Suspect(evidence) => {
+                evidence.describe(event);
+                event.data(DataKey::Verdict, Verdict::Suspect.name());
+            }
+            PauseReason::Inconclusive(evidence) => {
+                evidence.describe(event);
+                event.data(DataKey::Verdict, Verdict::Inconclusive.name());
+            }
+        }
+    }
+}
+
+impl EventReason for RollbackReason {
+    fn describe(&self, event: &mut Draft) {
+        match self {
+            RollbackReason::Verdict { wave, gate, evidence } => {
+                evidence.describe(event);
+                event.data(DataKey::Wave, wave + 1).data(DataKey::Gate, gate.name());
+            }
+            RollbackReason::Aborted { by, why } => {
+                event
+                    .data(DataKey::Reason, "aborted")
+                    .data(DataKey::By, by)
+                    .why_given(why.as_ref());
+            }
+            RollbackReason::Requested { by, why } => {
+                event
+                    .data(DataKey::Reason, "requested")
+                    .data(DataKey::By, by)
+                    .why_given(why.as_ref());
+            }
+        }
+    }
+}
+
+impl EventReason for EndReason {
+    fn describe(&self, event: &mut Draft) {
+        match self {
+            EndReason::Aborted { by, why } => {
+                event
+                    .data(DataKey::Reason, "aborted")
+                    .data(DataKey::By, by)
+                    .why_given(why.as_ref());
+            }
+            EndReason::Superseded { by } => {
+                event.data(DataKey::Reason, "superseded").data(DataKey::Rollout, by);
+            }
+            EndReason::Rejected(rejection) => {
+                event.data(DataKey::Reason, "rejected").rejection((**rejection).clone());
+            }
+            EndReason::Preempted { by, why } => {
+                event
+                    .data(DataKey::Reason, "preempted")
+                    .data(DataKey::Rollout, by)
+                    .why_given(why.as_ref());
+            }
+            EndReason::NothingChanged => {
+                event.data(DataKey::Reason, "nothing-changed");
+            }
+            EndReason::Restored { unreachable } => {
+                event.data(DataKey::Reason, "restored").data(DataKey::Unreachable, unreachable);
+            }
+            EndReason::NotRestored { targets } => {
+                event.data(DataKey::Reason, "not-restored").data(DataKey::Targets, targets);
+            }
+            EndReason::Verdict { wave, gate, evidence } => {
+                evidence.describe(event);
+                event.data(DataKey::Wave, wave + 1).data(DataKey::Gate, gate.name());
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Applies commands on rollouts. `forward` and `backward` reject every step that would break an
+//! invariant, regardless of who proposed it.
+
+mod backward;
+mod catch_up;
+mod create;
+mod event_reason;
+mod forward;
+pub(crate) mod hold;
+mod progress;
+pub(crate) mod reconfigure;
+pub(crate) mod restart;
+mod start;
+pub(crate) mod steps;
+pub(crate) mod traffic;
+mod urgent;
+
+use swell_records::{
+    rejection::{RefusedStep, RuleError},
+    rollout::{PauseReason, RolloutAction, RolloutState, StartReason, reason::given},
+    tables::Tables,
+};
+use swell_values::subject::Subject;
+
+use self::steps::{illegal, open_head, pause, save_head};
+use crate::{context::Context, detachment};
+
+pub(crate) use self::{
+    backward::request_hold,
+    catch_up::{catch_up, follow_again},
+    create::create_automatic_rollouts,
+    progress::Progress,
+};
+
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &RolloutAction,
+) -> Result<Subject, RuleError> {
+    match action {
+        RolloutAction::Create { environment, release, purpose, why, if_plan, force, options } => {
+            let purpose = *purpose;
+            let if_plan = *if_plan;
+            let by = context.principal.clone();
+            detachment::rules::admit_deploy(
+                context,
+                environment,
+                release,
+                options.consent.unwrap_or_default(),
+            )?;
+
+            let reason = StartReason::Requested(given(why.as_ref()));
+            urgent::request(
+                context,
+                create::Request {
+                    environment,
+                    release,
+                    purpose,
+                    reason,
+                    if_plan,
+                    is_forced: *force,
+                    by,
+                    kept_secrets: Default::default(),
+                },
+                *options,
+            )
+        }
+        RolloutAction::Reconfigure { environment, release, file, why, options } => {
+            reconfigure::reconfigure(
+                context,
+                environment,
+                release,
+                file,
+                given(why.as_ref()),
+                *options,
+            )
+        }
+        RolloutAction::Start { rollout, plan, basis, secret } => {
+            start::start(context, *rollout, plan, basis, *secret)
+        }
+        RolloutAction::Reject { rollout, rejection } => start::reject(context, *rollout, rejection),
+        RolloutAction::AssignTargets { rollout, targets, left_out } => {
+            forward::assign_targets(context, *rollout, targets, left_out)
+        }
+        RolloutAction::RecordElapsed {
+            rollout,
+            wave,
+            step,
+            targets_assigned: targets,
+            elapsed,
+        } => forward::record_elapsed(context, *rollout, *wave, *step, *targets, *elapsed),
+        RolloutAction::RecordVerdict { rollout, wave, step, gate, verdict, evidence } => {
+            let position = forward::GatePosition { wave: *wave, step: *step, gate: *gate };
+            forward::record_verdict(context, *rollout, position, *verdict, evidence)?;
+            create::create_following_rollouts(context, *rollout)
+        }
+        RolloutAction::BeginRound { rollout, after } => {
+            forward::next_round(context, *rollout, *after)
+        }
+        RolloutAction::RevertTargets { rollout, targets } => {
+            backward::revert_targets(context, *rollout, targets)
+        }
+        RolloutAction::FinishRollback { rollout, unreachable } => {
+            backward::finish_rollback(context, *rollout, unreachable)
+        }
+        RolloutAction::Pause { rollout, why } => {
+            let mut rollout = open_head(context, *rollout, RefusedStep::Pause)?;
+            if rollout.state == RolloutState::RollingBack {
+                return Err(illegal(&rollout, RefusedStep::PauseRollback));
+            }
+            pause(context, &mut rollout, PauseReason::Requested(given(why.as_ref())));
+            save_head(context, rollout)
+        }
+        RolloutAction::Resume { rollout } => forward::resume(context, *rollout),
+        RolloutAction::Abort { rollout, why } => {
+            backward::abort(context, *rollout, given(why.as_ref()))
+        }
+        RolloutAction::SkipBakes { rollout, force, why } => {
+            urgent::skip_bakes(context, *rollout, *force, given(why.as_ref()))
+        }
+        RolloutAction::Promote { rollout, force, why } => {
+            forward::promote(context, *rollout, *force, given(why.as_ref()))?;
+            create::create_following_rollouts(context, *rollout)
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Moves traffic between releases. Every change of a deployment's [`Split`] is made here, as part
+//! of the command that causes it.
+
+use roaring::RoaringBitmap;
+use swell_analysis::{Shares, Weight};
+use swell_pipeline_file::AnalysisMode;
+use swell_records::{
+    event::{DataKey, EventKind},
+    failing_requests::FailingRequests,
+    fleet::{ObservedSets, lost_of, members},
+    gate::Gate,
+    rejection::RuleError,
+    release::Release,
+    rollout::{
+        Deployment, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase, Trial,
+        split::splittable,
+    },
+    tables::Tables,
+};
+use swell_values::{
+    check::{Check, is_enforced},
+    digest::Digest,
+    ids::{EnvironmentName, PipelineName, RolloutId},
+    subject::Subject,
+    units::Millis,
+};
+
+use crate::context::Context;
+
+/// The bake time divided by this number is the warm-up, in which latency is not judged because
+/// caches are cold.
+const WARM_UP_SHARE: u64 = 5;
+const WARM_UP_MAX: Millis = Millis::from_secs(30);
+
+/// A rollback moves all traffic at once only if the warm release is ready on at least this
+/// percentage of the serving targets.
+const WARM_ENOUGH_PERCENT: u64 = 75;
+
+/// Sets up the split for a rollout that starts. A deploy begins at weight 0, and stops the warm
+/// release that the previous deploy left running.
+pub(super) fn start<T: Tables>(
+    context: &Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &RolloutHead,
+    release: &Release,
+    secret: Digest,
+) -> Result<(), RuleError> {
+    let before = deployment.split.take();
+    if rollout.purpose == Purpose::Rollback {
+        deployment.split = before
+            .filter(|split| split.phase == SplitPhase::Withdrawn && split.new != rollout.release);
+    }
+
+    if rollout.settings.unsplit.is_some() {
+        return Ok(());
+    }
+    let Some(old) = rollout.stable.as_ref() else {
+        return Ok(());
+    };
+    let settings = &rollout.settings;
+    deployment.split = Some(Split {
+        rollout: rollout.id,
+        old: old.clone(),
+        new: rollout.release.clone(),
+        services: splittable(&context.release(old)?.file, &release.file).unwrap_or_default(),
+        secret,
+        sticky: release.file.deploy_to(&rollout.environment).sticky,
+        is_irreversible: settings.irreversible,
+        has_fuse: !settings.irreversible && settings.analysis.mode == AnalysisMode::Enforce,
+        rounds: 0,
+        phase: SplitPhase::Trial(Trial::default()),
+    });
+    Ok(())
+}
+
+/// Gives the new release the share of traffic that the current step sets, and begins a round of
+/// analysis if the step has one. A suspect release gets no traffic.
+pub(super) fn shift<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &Rollout,
+) -> Result<(), RuleError> {
+    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    // A rollback that waits for its plan has taken the traffic already.
+    let is_held = deployment.rollback.is_some();
+    let Some(split) =
+        deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held)
+    else {
+        return Ok(());
+    };
+    let mut trial = Trial::default();
+
+    if !matches!(rollout.paused.as_ref().map(|pause| &pause.reason), Some(PauseReason::Suspect(_)))
+    {
+        let members = members(context.tables, &rollout.environment)?;
+        trial = trial_of(rollout, &(&members - lost_of(context.tables, &members)?));
+        if rollout.pending.contains(&Gate::Analysis) {
+            split.rounds += 1;
+            trial.round = Some(Round {
+                first: split.rounds,
+                region: rollout
+                    .plan
+                    .waves
+                    .get(rollout.wave as usize)
+                    .and_then(|wave| wave.region.clone()),
+                limits: rollout.settings.analysis.limits(),
+                warm_up: Millis(rollout.settings.bake.0 / WARM_UP_SHARE).min(WARM_UP_MAX),
+            });
+        }
+    }
+    enter(context, split, rollout.id, SplitPhase::Trial(trial));
+    context.put_deployment(&mut deployment)
+}
+
+/// Gives all traffic to the release of a rollout that has just been deployed, and keeps the old
+/// release warm.
+pub(super) fn complete<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &RolloutHead,
+) -> Result<(), RuleError> {
+    let is_held = deployment.rollback.is_some();
+    let Some(split) =
+        deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held)
+    else {
+        return Ok(());
+    };
+    let keep_warm =
+        context.release(&rollout.release)?.file.deploy_to(&rollout.environment).keep_warm;
+    enter(context, split, rollout.id, SplitPhase::Complete { until: context.at.plus(keep_warm) });
+    deployment.split.take_if(|_| keep_warm == Millis(0));
+    Ok(())
+}
+
+/// Takes all traffic away from the release of a rollout that starts rolling back or is canceled.
+pub(super) fn withdraw<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &RolloutHead,
+) {
+    if let Some(split) = deployment.split.as_mut().filter(|split| split.rollout == rollout.id) {
+        enter(context, split, rollout.id, SplitPhase::Withdrawn);
+    }
+    // A rollback that took the traffic from the stable release gives it back, unless another
+    // rollback is also leaving that release.
+    let is_only_rollback = rollout.purpose == Purpose::Rollback
+        && deployment.rollback.is_none_or(|waiting| waiting == rollout.id)
+        && deployment.rollout.is_none_or(|running| running == rollout.id);
+    let stable = deployment.stable.as_ref();
+    deployment.split.take_if(|split| {
+        is_only_rollback && split.phase == SplitPhase::Withdrawn && Some(&split.new) == stable
+    });
+}
+
+/// Moves the traffic when a rollback is created. During a trial, the new release loses its traffic.
+/// After a deploy, the traffic returns to the warm release if enough of its instances are ready.
+/// Only the second case reads targets, at one record for each 1,024 of them.
+pub(super) fn roll_back<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollback: &RolloutHead,
+) -> Result<(), RuleError> {
+    let Some(split) = &mut deployment.split else { return Ok(()) };
+    if split.warm_until().is_some() {
+        if split.old != rollback.release {
+            return Ok(());
+        }
+        let members = members(context.tables, &rollback.environment)?;
+        let present = &members - lost_of(context.tables, &members)?;
+        let observed = ObservedSets::of(context.tables, &rollback.deployment_id(), &present)?;
+        let ready = (observed.settled_on(Some(&split.old)) | &observed.warm).len();
+        if ready == 0 || ready * 100 < observed.serving.len() * WARM_ENOUGH_PERCENT {
+            return Ok(());
+        }
+    }
+    enter(context, split, rollback.id, SplitPhase::Withdrawn);
+    Ok(())
+}
+
+/// Stops the warm release of `deployment`, if there is one.
+pub(super) fn end_warm_time<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
+    if let Some(split) = deployment.split.take_if(|split| split.warm_until().is_some()) {
+        let event = context.event(
+            Subject::Environment(deployment.environment.clone()),
+            EventKind::EnvironmentWarmTimeEnded,
+        );
+        event.data(DataKey::Pipeline, &deployment.pipeline).data(DataKey::Release, &split.old);
+    }
+}
+
+/// Stops the warm release that `rollout` left running. Does nothing if the split now belongs to
+/// another rollout.
+pub(crate) fn stop_warm_release<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    rollout: RolloutId,
+) -> Result<Subject, RuleError> {
+    let mut deployment = context.deployment(name, pipeline)?;
+    if deployment.split.as_ref().is_some_and(|split| split.rollout == rollout) {
+        end_warm_time(context, &mut deployment);
+        context.put_deployment(&mut deployment)?;
+    }
+    Ok(Subject::Environment(name.clone()))
+}
+
+/// Records that a deployment has started or stopped failing its users' requests.
+pub(crate) fn record_failing_requests<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    pipeline: &PipelineName,
+    failing: Option<FailingRequests>,
+) -> Result<Subject, RuleError> {
+    let mut deployment = context.deployment(name, pipeline)?;
+    let subject = Subject::Environment(name.clone());
+    if !deployment.is_in_use() && failing.is_some() || deployment.failing == failing {
+        return Ok(subject);
+    }
+
+    let before = std::mem::replace(&mut deployment.failing, failing);
+    context.put_deployment(&mut deployment)?;
+    if before.is_some() == failing.is_some() {
+        return Ok(subject);
+    }
+
+    let kind = if failing.is_some() {
+        EventKind::EnvironmentRequestsFailing
+    } else {
+        EventKind::EnvironmentRequestsRecovered
+    };
+    let event = context.event(subject.clone(), kind).data(DataKey::Pipeline, pipeline);
+    if let Some(FailingRequests { requests, errors, .. }) = failing {
+        event.data(DataKey::Requests, requests).data(DataKey::Failed, errors);
+    }
+    Ok(subject)
+}
+
+/// Changes the phase of the split. If that moves traffic, appends an event to the rollout `by`.
+fn enter<T: Tables>(
+    context: &mut Context<'_, T>,
+    split: &mut Split,
+    by: RolloutId,
+    phase: SplitPhase,
+) {
+    let before: Weight = split.weight();
+    split.phase = phase;
+    if split.weight() != before {
+        let event = context.event(Subject::Rollout(by), EventKind::RolloutTrafficShifted);
+        event.data(DataKey::Release, &split.new).data(DataKey::Traffic, split.weight());
+    }
+}
+
+/// The traffic shares for the current step of `rollout`, without a round of analysis. `present`
+/// holds the environment's members that are not lost.
+///
+/// The new release gets all traffic in regions that have passed, and none in later regions. No
+/// weight exceeds the share of targets that are healthy on the new release.
+pub(crate) fn trial_of(rollout: &Rollout, present: &RoaringBitmap) -> Trial {
+    let mut trial = Trial::default();
+    let mut first_wave = 0;
+    let mut weighted = 0;
+    let mut all_healthy = 0;
+    let mut all = 0;
+    for waves in rollout.plan.waves.chunk_by(|one, next| one.region == next.region) {
+        let planned = match rollout.wave as usize {
+            wave if wave < first_wave => Weight::ZERO,
+            wave if wave >= first_wave + waves.len() => Weight::ALL,
+            _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight),
+        };
+        first_wave += waves.len();
+
+        let targets = waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
+        let targets = (targets & present) - &rollout.sets.left_out;
+        let healthy = targets.intersection_len(&rollout.sets.healthy);
+        let paired = Weight::of(healthy, targets.len());
+        let shares = Shares {
+            weight: if is_enforced(Check::HealthyShare) { planned.min(paired) } else { planned },
+            paired,
+        };
+
+        trial.regions.extend(waves[0].region.clone().map(|region| (region, shares)));
+        weighted += u64::from(shares.weight.0) * targets.len();
+        all_healthy += healthy;
+        all += targets.len();
+    }
+
+    let paired = Weight::of(all_healthy, all);
+    trial.overall =
+        Shares { weight: Weight::of(weighted, all * u64::from(Weight::ALL.0)).min(paired), paired };
+    trial
+}

@@ -1,0 +1,111 @@
+//! The verdicts of the gates that run side by side during a step: the analysis of traffic, HTTP
+//! gates and Prometheus gates. The leader gathers [`Readings`], and proposes what [`next_check`]
+//! concludes from them. Missing data never passes a gate.
+
+mod conclusion;
+mod custom;
+mod traffic;
+
+use std::collections::BTreeMap;
+
+use swell_records::{
+    gate::Gate,
+    release::{Release, release_key},
+    rollout::{Deployment, PauseReason, RolloutAction, RolloutHead, Verdict, deployment_key},
+    tables::{ReadTables, TablesError},
+};
+use swell_values::units::Millis;
+
+use self::conclusion::Conclusion;
+
+pub use self::{
+    conclusion::OVERTIME,
+    custom::{
+        GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times,
+        query_interval,
+    },
+    traffic::{GATEWAY_SILENCE_MAX, GatewaySilence, TrafficReading, assess},
+};
+
+/// What the leader has measured during the current step. A new leader starts without readings.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Readings {
+    /// None until the gateways have been asked, and always None if traffic is not split.
+    pub traffic: Option<TrafficReading>,
+    /// The readings by the gate's index in the pipeline file.
+    pub gates: BTreeMap<u8, GateReading>,
+}
+
+/// The action that follows from `readings` after the current step has been watched for `elapsed`.
+/// None while no check has concluded. A paused rollout can still fail, because its release may
+/// still have traffic.
+///
+/// # Errors
+/// [`TablesError`] when state cannot be read.
+pub fn next_check<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+    elapsed: Millis,
+    readings: &Readings,
+) -> Result<Option<RolloutAction>, TablesError> {
+    let deployment: Option<Deployment> =
+        tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+    let Some(deployment) =
+        deployment.filter(|deployment| is_checked(rollout) && deployment.rollback.is_none())
+    else {
+        return Ok(None);
+    };
+    let mut concluded: Vec<(Gate, Conclusion)> = Vec::new();
+    let mut full_round = None;
+
+    if let Some((split, reading)) = deployment.split.as_ref().zip(readings.traffic.as_ref())
+        && (reading.key.rollout, reading.key.round) == (split.rollout, split.rounds)
+    {
+        concluded.extend(
+            traffic::conclude(rollout, split, elapsed, reading)
+                .map(|conclusion| (Gate::Analysis, conclusion)),
+        );
+        full_round =
+            reading.traffic.reports.values().any(|report| report.is_full()).then_some(split.rounds);
+    }
+
+    let release: Option<Release> = if readings.gates.is_empty() {
+        None
+    } else {
+        tables.get(&release_key(&rollout.release))?
+    };
+    let gates = release
+        .map(|release| release.file.deploy_to(&rollout.environment).gates)
+        .unwrap_or_default();
+
+    for gate in &rollout.pending {
+        let Some((settings, reading)) = gate
+            .place()
+            .and_then(|place| gates.get(usize::from(place)).zip(readings.gates.get(&place)))
+        else {
+            continue;
+        };
+        concluded.extend(
+            custom::conclude(rollout, settings, elapsed, reading)
+                .map(|conclusion| (*gate, conclusion)),
+        );
+    }
+
+    concluded.retain(|(_, (verdict, _))| rollout.paused.is_none() || *verdict == Verdict::Fail);
+    // A failure takes priority, so that a pause for another gate cannot delay it.
+    let first = concluded.into_iter().min_by_key(|(_, (verdict, _))| *verdict != Verdict::Fail);
+    let verdict =
+        first.map(|(gate, (verdict, evidence))| rollout.verdict_of(gate, verdict, evidence));
+    Ok(verdict.or(full_round.map(|after| RolloutAction::BeginRound { rollout: rollout.id, after })))
+}
+
+/// Whether the leader takes readings for `rollout`. Even between two bakes, the leader asks the
+/// gateways whether a fuse has blown.
+pub fn is_checked(rollout: &RolloutHead) -> bool {
+    let is_decided = |reason: &PauseReason| {
+        matches!(reason, PauseReason::Irreversible(_) | PauseReason::Suspect(_))
+    };
+    rollout.state.is_forward()
+        && (rollout.settings.unsplit.is_none() || !rollout.pending.is_empty())
+        && !rollout.paused.as_ref().is_some_and(|pause| is_decided(&pause.reason))
+}

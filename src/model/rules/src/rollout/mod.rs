@@ -1,0 +1,22 @@
+//! Rollouts: moving an environment to a release, wave by wave.
+
+pub(crate) mod apply;
+pub mod availability;
+pub mod blame;
+pub mod checks;
+pub mod decide;
+pub mod healing;
+pub mod placement;
+pub mod plan;
+pub mod planning;
+mod regions;
+mod restart_answers;
+pub mod restart_steps;
+mod stage_clock;
+pub mod stragglers;
+mod warm;
+
+pub use self::{
+    stage_clock::{Stage, StageClock},
+    warm::next_warm_stop,
+};

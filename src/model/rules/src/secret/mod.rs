@@ -1,0 +1,11 @@
+//! Secrets: their sealed versions, who may use them, and the versions that releases pin. Encryption
+//! is handled elsewhere.
+
+pub mod access;
+pub(crate) mod apply;
+pub(crate) mod lifecycle;
+pub(crate) mod pins;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+pub(crate) mod versions;

@@ -1,0 +1,113 @@
+//! Coverage that histories should reach: every transition of the state machines, and every fault
+//! and action that the simulation can draw.
+
+use std::collections::BTreeSet;
+
+use swell_records::{build::BuildState, rollout::RolloutState};
+
+/// A transition: `build` or `rollout`, the state before and the state after.
+pub type Arrow = (&'static str, String, String);
+
+/// The transition that the state machine allows but the rules never take, because a rollback has no
+/// canary.
+const IMPOSSIBLE: [(RolloutState, RolloutState); 1] =
+    [(RolloutState::CanaryCheck, RolloutState::Failed)];
+
+/// Faults and actions that histories count.
+pub const HAPPENINGS: [&str; 70] = [
+    "agent moved to another server",
+    "agent restarted",
+    "all servers away",
+    "all servers away during a switch",
+    "analysis failed",
+    "analysis passed",
+    "artifact imported",
+    "batch came twice",
+    "batch out of order",
+    "blue-green switched",
+    "build canceled",
+    "check inconclusive",
+    "checks resumed",
+    "command delayed",
+    "command of a deposed leader",
+    "command retried",
+    "environment frozen",
+    "fenced attempt spoke",
+    "fuse blown",
+    "gate of the file failed",
+    "gate of the file passed",
+    "gateway away for too long",
+    "gateway lags",
+    "gateway lost its server",
+    "leader changed",
+    "lost target returned",
+    "machine replaced",
+    "old release kept warm",
+    "older desired state refused",
+    "older routes refused",
+    "phase out of order",
+    "pipeline undeployed",
+    "presence of a silent server taken away",
+    "quarantine cleared",
+    "release suspect",
+    "removed target joined anew",
+    "report of a replaced session",
+    "report of an incarnation before",
+    "report overtaken by a newer session",
+    "rogue actor",
+    "rollback asked for",
+    "rollback during a trial",
+    "rollback in place",
+    "rollback to the warm release",
+    "rolling deploy completed",
+    "rollout aborted",
+    "rollout paused",
+    "rollout promoted",
+    "round begun",
+    "runner lost",
+    "selector changed",
+    "server came back",
+    "server fell silent",
+    "stragglers caught up",
+    "target cordoned",
+    "target declared lost",
+    "target drained",
+    "target relabeled",
+    "target removed",
+    "target serves a pipeline in two environments",
+    "targets of two environments overlap",
+    "time confirmed",
+    "traffic held back",
+    "traffic raised for a canary",
+    "traffic raised in a region",
+    "traffic withdrawn",
+    "wall clock jumped ahead",
+    "wall clock jumped back",
+    "warm instance taken back",
+    "warm time ended",
+];
+
+/// All transitions of builds and rollouts that can happen.
+pub fn arrows() -> BTreeSet<Arrow> {
+    let mut arrows = BTreeSet::from([("build", String::new(), BuildState::Queued.to_string())]);
+    for from in BuildState::ALL {
+        let nexts = BuildState::ALL.into_iter().filter(|next| from.may_become(*next));
+        arrows.extend(nexts.map(|next| ("build", from.to_string(), next.to_string())));
+    }
+    for from in RolloutState::ALL {
+        let nexts = RolloutState::ALL.into_iter().filter(|next| from.may_become(*next));
+        arrows.extend(nexts.map(|next| ("rollout", from.to_string(), next.to_string())));
+    }
+    for impossible in IMPOSSIBLE {
+        arrows.remove(&("rollout", impossible.0.to_string(), impossible.1.to_string()));
+    }
+    arrows
+}
+
+thread_local! {
+    static ARROWS: BTreeSet<Arrow> = arrows();
+}
+
+pub fn is_arrow(arrow: &Arrow) -> bool {
+    ARROWS.with(|arrows| arrows.contains(arrow))
+}

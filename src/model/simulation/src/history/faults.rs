@@ -1,0 +1,154 @@
+//! Faults of machines and networks: servers that fall silent, agents that move, restart or are
+//! replaced, and outages of all servers.
+
+use super::{History, Step};
+
+impl History {
+    pub(super) fn presence(&mut self) -> Step {
+        for agent in 0..self.agents.len() {
+            let is_away = self.agents[agent].is_off;
+            if self.random.chance(15) {
+                self.agents[agent].is_off = !is_away && self.random.chance(self.absence);
+                if self.agents[agent].is_off {
+                    self.end_session(agent);
+                }
+            }
+            let server = self.random.below(self.servers.len());
+            if self.agents[agent].is_off || !self.servers[server].is_up {
+                continue;
+            }
+            match self.agents[agent].session {
+                None => self.connect(agent, server)?,
+                Some(session) if session.server != server && self.random.chance(15) => {
+                    self.note("agent moved to another server");
+                    self.connect(agent, server)?;
+                }
+                Some(_) => {}
+            }
+        }
+
+        // Moves another agent, preferably one with a message in flight.
+        let agent = self.draw_agent();
+        let server = self.random.below(self.servers.len());
+        if self.agents[agent].session.is_some_and(|session| session.server != server)
+            && self.servers[server].is_up
+        {
+            self.note("agent moved to another server");
+            self.connect(agent, server)?;
+        }
+        self.say_presence()
+    }
+
+    pub(super) fn faults(&mut self) -> Step {
+        match self.random.below(10) {
+            0..=3 => self.server_fault(),
+            4 => self.outage(),
+            5..=7 => {
+                self.note("agent restarted");
+                let agent = self.draw_agent();
+                self.agents[agent].restart();
+                Ok(())
+            }
+            8 => {
+                self.note("machine replaced");
+                let agent = self.random.below(self.agents.len());
+                self.agents[agent].replace();
+                // A new agent of the same name is admitted only when no message of the old one can
+                // arrive any more.
+                for server in &mut self.servers {
+                    server.inbox.retain(|message| message.agent != agent);
+                }
+                Ok(())
+            }
+            _ => self.presence(),
+        }
+    }
+
+    /// Silences a server, or brings it back. A server that only lost its network keeps the reports
+    /// of its agents.
+    fn server_fault(&mut self) -> Step {
+        let with_messages =
+            self.servers.iter().position(|server| server.is_up && !server.inbox.is_empty());
+        let server = match with_messages {
+            Some(server) if self.random.chance(40) => server,
+            _ => self.random.below(self.servers.len()),
+        };
+        if !self.servers[server].is_up {
+            self.note("server came back");
+            self.servers[server].come_back();
+            return self.say_presence();
+        }
+        let is_dead = self.random.chance(35);
+        self.silence(server, is_dead)
+    }
+
+    /// Silences a server, unless it is the last one.
+    pub(super) fn silence(&mut self, server: usize, is_dead: bool) -> Step {
+        let now = self.world.now;
+        if !self.servers[server].is_up
+            || self.servers.iter().filter(|server| server.is_up).count() < 2
+        {
+            return Ok(());
+        }
+
+        self.note("server fell silent");
+        self.servers[server].fall_silent(is_dead, now);
+        for agent in 0..self.agents.len() {
+            if self.agents[agent].session.is_some_and(|session| session.server == server) {
+                self.end_session(agent);
+            }
+        }
+        for gateway in self.gateways.iter_mut().filter(|gateway| gateway.server == Some(server)) {
+            gateway.lose_server(now);
+        }
+        if self.leader == server { self.change_leader() } else { Ok(()) }
+    }
+
+    /// Stops every server for up to an hour. Agents keep working and restart. No instance may stop
+    /// while gateways may still route to it.
+    fn outage(&mut self) -> Step {
+        self.note("all servers away");
+        if self.agents.iter().any(|agent| agent.has_leaving()) {
+            self.note("all servers away during a switch");
+        }
+
+        let now = self.world.now;
+        for server in &mut self.servers {
+            server.fall_silent(true, now);
+        }
+
+        for gateway in &mut self.gateways {
+            gateway.lose_server(now);
+        }
+        for agent in 0..self.agents.len() {
+            self.end_session(agent);
+        }
+        for _ in 0..3 + self.random.below(6) {
+            self.world.now.0 += self.random.below(600_000) as u64;
+            for agent in 0..self.agents.len() {
+                if self.random.chance(10) {
+                    self.agents[agent].restart();
+                }
+                self.work(agent);
+            }
+            self.check_routes()?;
+        }
+
+        self.routings.clear();
+        self.in_flight.clear();
+        // The outage does not count toward the time for which a gateway has been disconnected.
+        let now = self.world.now;
+        for gateway in &mut self.gateways {
+            gateway.away_since = gateway.away_since.map(|_| now);
+        }
+
+        for server in &mut self.servers {
+            server.come_back();
+        }
+        self.change_leader()?;
+        for server in 0..self.servers.len() {
+            self.refresh(server);
+        }
+        self.say_presence()
+    }
+}

@@ -1,0 +1,298 @@
+//! Agents that follow their assignments and report, and servers whose batches of reports are late,
+//! repeated or out of order.
+
+use std::rc::Rc;
+
+use roaring::RoaringBitmap;
+use swell_pipeline_file::Start;
+use swell_records::{
+    fleet::{
+        FleetAction,
+        observation::{Observation, ReportOrigin, TargetReports, observation_key},
+    },
+    release::{Release, release_key},
+    tables::{MemoryTables, ReadTables},
+};
+use swell_values::ids::{DeploymentId, ReleaseId};
+
+use super::{History, Routing, Step};
+use crate::{
+    agent::{Session, Workload},
+    plant::Plant,
+    server::Message,
+    snapshot::Snapshot,
+    state,
+};
+
+impl History {
+    pub(super) fn fleet(&mut self) -> Step {
+        for server in 0..self.servers.len() {
+            if self.servers[server].is_up && (!self.faults || self.random.chance(80)) {
+                self.refresh(server);
+            }
+        }
+        for agent in 0..self.agents.len() {
+            if self.agents[agent].is_off || self.faults && self.random.chance(30) {
+                continue;
+            }
+            self.follow(agent);
+            self.work(agent);
+            self.hand_over(agent);
+        }
+
+        for server in 0..self.servers.len() {
+            if self.faults && !self.servers[server].inbox.is_empty() && self.random.chance(4) {
+                self.silence(server, false)?;
+            }
+            if self.servers[server].is_up && (!self.faults || self.random.chance(65)) {
+                self.flush(server)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the server catch up with the current state.
+    pub(super) fn refresh(&mut self, server: usize) {
+        if self.snapshot.index != self.world.index {
+            self.snapshot = Rc::new(Snapshot::new(self.world.index, self.world.tables.clone()));
+        }
+        self.servers[server].view = Rc::clone(&self.snapshot);
+    }
+
+    /// Sends the agent its desired state, as its server knows it. The agent refuses a state that is
+    /// older than the one it follows.
+    fn follow(&mut self, agent: usize) {
+        let Some(Session { server, .. }) = self.agents[agent].session else { return };
+        let Some(target) = self.agents[agent].target else { return };
+        let view = &self.servers[server].view;
+        if view.index < self.agents[agent].following {
+            self.note("older desired state refused");
+            return;
+        }
+
+        let agent = &mut self.agents[agent];
+        let desired = view.assignments(target);
+        if desired.iter().any(|(deployment, desired)| agent.is_news(deployment, desired)) {
+            agent.following = view.index;
+            for (deployment, desired) in desired.iter() {
+                agent.assign(deployment, desired.clone());
+            }
+        }
+    }
+
+    /// Lets the agent take one step, whether it is connected or not.
+    pub(super) fn work(&mut self, agent: usize) {
+        if self.plant == Some(Plant::EarlyDrain) {
+            self.agents[agent].confirm_all();
+        }
+        if self.agents[agent].serves_a_pipeline_twice() {
+            self.note("target serves a pipeline in two environments");
+        }
+        if self.agents[agent].workloads.values().any(Workload::takes_warm_back) {
+            self.note("warm instance taken back");
+        }
+
+        let is_in_place = |release: &ReleaseId| {
+            let release: &Release = self.world.tables.find(&release_key(release)).unwrap();
+            release.file.service.values().any(|service| service.start == Start::InPlace)
+        };
+        self.agents[agent].work(Self::behavior, is_in_place, self.faults, &mut self.random);
+    }
+
+    /// Sends the agent's next message to its server.
+    fn hand_over(&mut self, agent: usize) {
+        let Some(Session { server, number }) = self.agents[agent].session else { return };
+        let Some(target) = self.agents[agent].target else { return };
+        let own = self.agents[agent].message();
+        let added = self.agents[agent].complete_reports(&self.servers[server].view);
+        for (origin, reports) in own.into_iter().chain(added) {
+            let reports = TargetReports { target, origin, reports };
+            self.servers[server].inbox.push(Message { agent, session: number, reports });
+        }
+    }
+
+    /// Lets the server propose the reports of its agents.
+    pub(super) fn flush(&mut self, server: usize) -> Step {
+        let mut messages = std::mem::take(&mut self.servers[server].inbox);
+        if messages.is_empty() {
+            return Ok(());
+        }
+        if self.plant == Some(Plant::LateTruth) {
+            for message in &mut messages {
+                self.sessions += 1;
+                message.reports.origin.incarnation = 1;
+                message.reports.origin.sequence = self.sessions;
+            }
+        }
+
+        for message in &messages {
+            let agent = &self.agents[message.agent];
+            let is_newest = agent.session.is_some_and(|session| session.number == message.session);
+            let newest = ReportOrigin {
+                agent: agent.id.clone(),
+                incarnation: agent.incarnation,
+                sequence: agent.sequence,
+            };
+            match &message.reports.origin {
+                origin if origin.agent != newest.agent => {}
+                origin if origin.incarnation < newest.incarnation => {
+                    self.note("report of an incarnation before")
+                }
+                _ if is_newest => {}
+                origin if origin.sequence < newest.sequence => {
+                    self.note("report overtaken by a newer session")
+                }
+                _ => self.note("report of a replaced session"),
+            }
+        }
+
+        let mut batch: Vec<TargetReports> =
+            messages.iter().map(|message| message.reports.clone()).collect();
+        if self.faults && self.random.chance(10) {
+            self.note("batch out of order");
+            batch.reverse();
+        }
+
+        let action = FleetAction::RecordReports { targets: batch };
+        let applied = self.server_says(action.clone())?;
+        if applied.is_none() {
+            // A rejected batch ends the agents' sessions, after which the agents report everything
+            // again.
+            for message in messages.iter() {
+                self.end_session(message.agent);
+            }
+            return Ok(());
+        }
+
+        let index = self.world.index;
+        if self.faults && self.random.chance(10) {
+            self.note("batch came twice");
+            self.server_says(action)?;
+        }
+
+        for message in messages {
+            let sequence = message.reports.origin.sequence;
+            let agent = &mut self.agents[message.agent];
+            if agent.session.is_some_and(|session| session.number == message.session) {
+                agent.acknowledged(sequence);
+            }
+            self.routings.push(Routing {
+                index,
+                agent: message.agent,
+                session: message.session,
+                sequence,
+            });
+        }
+        Ok(())
+    }
+
+    /// Draws an agent, preferably one with a message in flight.
+    pub(super) fn draw_agent(&mut self) -> usize {
+        let waiting: Vec<usize> = self
+            .servers
+            .iter()
+            .flat_map(|server| &server.inbox)
+            .map(|message| message.agent)
+            .collect();
+        let waiting =
+            if self.random.chance(60) { self.random.pick(&waiting).copied() } else { None };
+        waiting.unwrap_or_else(|| self.random.below(self.agents.len()))
+    }
+
+    pub(super) fn end_session(&mut self, agent: usize) {
+        self.agents[agent].session = None;
+    }
+
+    /// Opens a session of the agent with a server, and lets its target join.
+    pub(super) fn connect(&mut self, agent: usize, server: usize) -> Step {
+        let info = super::setup::described(self.agents[agent].number, self.agents[agent].role);
+        let target_name = info.name.clone();
+        if self.server_says(FleetAction::Join { info })?.is_none() {
+            return Ok(());
+        }
+
+        let known = state::target_number(&self.world.tables, &target_name);
+        if self.agents[agent].target.is_some() && self.agents[agent].target != known {
+            self.note("removed target joined anew");
+        }
+
+        self.agents[agent].target = known;
+        self.sessions += 1;
+        self.agents[agent].session = Some(Session { server, number: self.sessions });
+        let reports_known = self.reports_known(agent, server);
+        self.agents[agent].welcomed(reports_known);
+        Ok(())
+    }
+
+    /// Whether the server's reports for the target are exactly the agent's newest reports, for
+    /// every deployment.
+    fn reports_known(&self, agent: usize, server: usize) -> bool {
+        let agent = &self.agents[agent];
+        state::possible_deployments(&self.world.tables).iter().all(|deployment| {
+            let known = agent.target.and_then(|target| {
+                observation(&self.servers[server].view.tables, deployment, target)
+            });
+            known.map(|known| known.report)
+                == agent.workloads.get(deployment).map(|workload| workload.report(deployment))
+        })
+    }
+
+    /// Lets each server report which agents connected and disconnected.
+    pub(super) fn say_presence(&mut self) -> Step {
+        for server in 0..self.servers.len() {
+            if !self.servers[server].is_up {
+                continue;
+            }
+            let connected = self.connected_to(server);
+            if connected == state::connected_to(&self.world.tables, self.servers[server].id) {
+                continue;
+            }
+            let returned = &connected & &state::lost_targets(&self.world.tables);
+            if !returned.is_empty() {
+                self.note("lost target returned");
+            }
+            let action = state::presence(&self.world.tables, self.servers[server].id, connected);
+            self.server_says(action)?;
+        }
+        Ok(())
+    }
+
+    /// The targets whose agents have a session with the server. Leaves out returning agents whose
+    /// new reports are not yet in state.
+    fn connected_to(&self, server: usize) -> RoaringBitmap {
+        let of_server = self
+            .agents
+            .iter()
+            .filter(|agent| agent.session.is_some_and(|session| session.server == server));
+        of_server.filter(|agent| agent.has_returned()).filter_map(|agent| agent.target).collect()
+    }
+
+    /// Checks that state has the newest report of each agent.
+    pub(super) fn reports_are_known(&self) -> Step {
+        for agent in &self.agents {
+            let Some(target) = agent.target else { continue };
+            for (deployment, workload) in &agent.workloads {
+                let known = observation(&self.world.tables, deployment, target);
+                let is_known =
+                    known.as_ref().is_some_and(|known| known.report == workload.report(deployment));
+                if !is_known && !workload.is_unsaid {
+                    let known = known.map(|known| known.report);
+                    let what = workload.report(deployment);
+                    return Err(format!(
+                        "reports: web-{} said {what:?} last, and state knows {known:?}",
+                        agent.number
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn observation(
+    tables: &MemoryTables,
+    deployment: &DeploymentId,
+    target: u32,
+) -> Option<Observation> {
+    tables.get(&observation_key(deployment, target)).unwrap()
+}

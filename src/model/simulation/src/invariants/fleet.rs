@@ -1,0 +1,325 @@
+//! Checks of the fleet's state: the newest reports, the lost targets, the desired state of targets,
+//! and the routes derived from them.
+
+use std::collections::BTreeSet;
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    command::{Action, Command},
+    event::EventKind,
+    fleet::{
+        FleetAction, ObservedSets, cordoned_of,
+        observation::{
+            InstanceObserved, InstanceState, Observation, Progress, Report, observation_key,
+        },
+    },
+    rollout::Deployment,
+    tables::ReadTables,
+};
+use swell_rules::{assignment::DesiredReader, context::Applied};
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName, ReleaseId},
+    service::ServiceKey,
+    subject::Subject,
+};
+use swell_wire::routing::table::{InstanceState as Routed, RouteTable};
+
+use super::{Check, Checks};
+use crate::{history::History, state};
+
+impl Checks {
+    pub(super) fn fleet(&mut self, history: &History, command: &Command) -> Check {
+        let Action::Fleet(action) = &command.action else { return Ok(()) };
+        let tables = &history.world.tables;
+        let known: RoaringBitmap =
+            state::targets(tables).into_iter().map(|target| target.index).collect();
+        if let Some((server, connected)) =
+            state::presence_after(action, |server| self.present_at(server))
+        {
+            self.lost -= &connected;
+            self.present.insert(server, connected);
+        }
+
+        if let FleetAction::DeclareLost { targets } = action {
+            let present =
+                self.present.values().fold(RoaringBitmap::new(), |all, connected| all | connected);
+            self.lost |= (targets - &present) & &known;
+        }
+        if let FleetAction::Remove { .. } = action {
+            self.said.retain(|(_, target), _| known.contains(*target));
+            self.lost &= &known;
+            for connected in self.present.values_mut() {
+                *connected &= &known;
+            }
+        }
+
+        let count = state::cluster(tables).target_count;
+        if u64::from(count) != known.len() {
+            return Err(format!(
+                "fleet: {count} targets are counted, and there are {}",
+                known.len()
+            ));
+        }
+
+        let lost = state::lost_targets(tables);
+        if lost != self.lost {
+            return Err(format!("lost: {lost:?} count as lost, and {:?} are", self.lost));
+        }
+
+        match action {
+            FleetAction::RecordReports { .. } => self.reports(history, action, &known),
+            _ => Ok(()),
+        }
+    }
+
+    fn present_at(&self, server: u64) -> RoaringBitmap {
+        self.present.get(&server).cloned().unwrap_or_default()
+    }
+
+    /// Checks that state has the newest report of each target, in whatever order they arrived.
+    fn reports(&mut self, history: &History, action: &FleetAction, known: &RoaringBitmap) -> Check {
+        let FleetAction::RecordReports { targets } = action else { return Ok(()) };
+        let open = history.open_rollouts();
+        for said in targets.iter().filter(|said| known.contains(said.target)) {
+            for report in &said.reports {
+                let place = (report.deployment_id(), said.target);
+                let is_old = self.said.get(&place).is_some_and(|(origin, _)| {
+                    let same = origin.agent == said.origin.agent;
+                    same && (said.origin.incarnation, said.origin.sequence)
+                        <= (origin.incarnation, origin.sequence)
+                });
+                if is_old {
+                    continue;
+                }
+                self.said.insert(place, (said.origin.clone(), report.clone()));
+                self.count_disturbed(&open, said.target, report);
+            }
+        }
+
+        for said in targets.iter().filter(|said| known.contains(said.target)) {
+            for report in &said.reports {
+                self.known_report(history, &report.deployment_id(), said.target)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn known_report(&self, history: &History, deployment: &DeploymentId, target: u32) -> Check {
+        let known = history
+            .world
+            .tables
+            .find::<Observation>(&observation_key(deployment, target))
+            .map(|known| &known.report);
+        let said = self.said.get(&(deployment.clone(), target)).map(|(_, report)| report);
+        if known == said {
+            return Ok(());
+        }
+        Err(format!("reports: target {target} said {said:?} last, and state knows {known:?}"))
+    }
+
+    pub(super) fn all_reports(&self, history: &History) -> Check {
+        self.said
+            .keys()
+            .try_for_each(|(deployment, target)| self.known_report(history, deployment, *target))
+    }
+
+    /// The newest report of a target on a deployment.
+    pub(super) fn said(&self, deployment: &DeploymentId, target: u32) -> Option<&Report> {
+        self.said.get(&(deployment.clone(), target)).map(|(_, report)| report)
+    }
+
+    pub(super) fn said_healthy(
+        &self,
+        environment: &EnvironmentName,
+        release: &ReleaseId,
+        target: u32,
+    ) -> bool {
+        let said = self.said(&DeploymentId::new(&release.pipeline, environment), target);
+        said.is_some_and(|said| {
+            said.release.as_ref() == Some(release) && said.progress == Progress::Healthy
+        })
+    }
+
+    /// Notes the targets whose desired state may change with the events of a command.
+    pub(super) fn note_affected(&mut self, history: &History, applied: &Applied) {
+        use EventKind::{
+            EnvironmentCreated, EnvironmentTargetsCaughtUp, RolloutTargetsAssigned,
+            RolloutTargetsReverted,
+        };
+        for event in
+            applied.events.iter().filter(|event| !event.kind.as_str().starts_with("instance."))
+        {
+            let affects_all = matches!(
+                event.kind,
+                EnvironmentCreated
+                    | EventKind::EnvironmentEdited
+                    | EventKind::EnvironmentWarmTimeEnded
+                    | EventKind::EnvironmentPipelineUndeployed
+                    | EnvironmentTargetsCaughtUp
+                    | RolloutTargetsAssigned
+                    | RolloutTargetsReverted
+            );
+            if let Subject::Target(name) = &event.subject {
+                self.affected.extend(state::target_number(&history.world.tables, name));
+            } else if affects_all || event.kind.is_rollout_transition() {
+                self.affected.extend(
+                    state::targets(&history.world.tables).into_iter().map(|target| target.index),
+                );
+            }
+        }
+    }
+
+    /// Checks that the desired state of each target has its ports, and has changed only with an
+    /// event about the target.
+    pub(super) fn desired(&mut self, history: &History) -> Check {
+        let mut reader = DesiredReader::new(&history.world.tables, history.world.index).unwrap();
+        for target in state::targets(&history.world.tables) {
+            let desired = reader.of(target).unwrap().deployments;
+            let services = desired.values().flat_map(|release| release.services.values());
+            if target.cordoned.is_none()
+                && services.flat_map(|service| service.ports.values()).any(Vec::is_empty)
+            {
+                return Err(format!(
+                    "ports: {} should run {desired:?}, without ports",
+                    target.info.name
+                ));
+            }
+            let is_affected = self.affected.contains(&target.index);
+            if self.desired.get(&target.index).is_some_and(|before| *before != desired)
+                && !is_affected
+            {
+                return Err(format!(
+                    "unannounced: {} should run {desired:?}, and no event says so",
+                    target.info.name
+                ));
+            }
+            self.desired.insert(target.index, desired);
+        }
+        self.affected.clear();
+        Ok(())
+    }
+
+    /// Invariant 12: a service with a serving instance has an instance in the routes. Instances on
+    /// cordoned or lost targets are in the routes only if there is no other instance, or if most
+    /// instances are lost.
+    pub fn route_table(&self, history: &History, table: &RouteTable) -> Check {
+        for deployment in state::deployments_in_use(&history.world.tables) {
+            self.routes(history, deployment, table)?;
+        }
+        Ok(())
+    }
+
+    fn routes(&self, history: &History, deployment: &Deployment, table: &RouteTable) -> Check {
+        let pipeline = deployment.pipeline.clone();
+        let environment = deployment.environment.clone();
+        let served = |target: u32| {
+            let instances =
+                self.said(&deployment.id(), target).into_iter().flat_map(|said| &said.instances);
+            let answers = |instance: &&InstanceObserved| match instance.state {
+                InstanceState::Warm => {
+                    deployment.split.as_ref().is_some_and(|split| split.old == instance.release)
+                }
+                state => state == InstanceState::Serving,
+            };
+            instances.filter(answers).count()
+        };
+
+        let serving: RoaringBitmap = history
+            .members(&environment)
+            .into_iter()
+            .filter(|target| served(*target) > 0)
+            .collect();
+        let reachable = &serving - &self.lost;
+        let lost = &serving & &self.lost;
+        let are_most_lost =
+            lost.iter().map(served).sum::<usize>() > reachable.iter().map(served).sum::<usize>();
+        let key = ServiceKey { pipeline, environment, service: swell_values::testing::name("web") };
+
+        let routed: BTreeSet<u32> = match table.services().get(&key) {
+            None => BTreeSet::new(),
+            Some(route) => {
+                self.users_are_served(history, deployment, route)?;
+                let serving = route
+                    .releases
+                    .values()
+                    .flatten()
+                    .filter(|instance| instance.state == Routed::Serving);
+                serving
+                    .filter_map(|instance| {
+                        state::target_number(&history.world.tables, &instance.target)
+                    })
+                    .collect()
+            }
+        };
+
+        let routed: RoaringBitmap = routed.into_iter().collect();
+        let cordoned = cordoned_of(&history.world.tables, &serving).unwrap();
+        let mut wanted =
+            if reachable.is_subset(&cordoned) { reachable } else { reachable - &cordoned };
+        if are_most_lost {
+            wanted |= lost - cordoned;
+        }
+
+        let wanted = if wanted.is_empty() { serving } else { wanted };
+        if routed == wanted {
+            Ok(())
+        } else {
+            Err(format!("12: {key} is routed to {routed:?}, and {wanted:?} serve"))
+        }
+    }
+}
+
+/// Checks that the target sets which rollouts read agree with the records and reports of targets.
+pub(super) fn sets_follow_records(history: &History) -> Check {
+    let tables = &history.world.tables;
+    let targets = state::targets(tables);
+    let all: RoaringBitmap = targets.iter().map(|target| target.index).collect();
+    let cordoned = targets
+        .iter()
+        .filter(|target| target.cordoned.is_some())
+        .map(|target| target.index)
+        .collect();
+    if cordoned_of(tables, &all).unwrap() != cordoned {
+        return Err(format!("sets: {cordoned:?} are cordoned"));
+    }
+
+    for name in state::possible_deployments(tables) {
+        let mut expected = ObservedSets {
+            releases: [(None, RoaringBitmap::new())].into(),
+            ..ObservedSets::default()
+        };
+        for target in &all {
+            let observed: Option<Observation> =
+                tables.get(&observation_key(&name, target)).unwrap();
+            let report = observed.map(|observed| observed.report);
+            let release = report.as_ref().and_then(|report| report.release.clone());
+            let settled = if release.is_some() { Progress::Healthy } else { Progress::Stopped };
+            if report.as_ref().is_none_or(|report| report.progress == settled) {
+                expected.settled.insert(target);
+            }
+
+            let instances = report.iter().flat_map(|report| &report.instances);
+            let mut kept = instances
+                .filter(|instance| {
+                    Some(&instance.release) != release.as_ref()
+                        && instance.state != InstanceState::Draining
+                })
+                .peekable();
+            if kept.peek().is_some() && kept.all(|instance| instance.state == InstanceState::Warm) {
+                expected.warm.insert(target);
+            }
+            if report.as_ref().is_some_and(|report| report.serving) {
+                expected.serving.insert(target);
+            }
+            expected.releases.entry(release).or_default().insert(target);
+        }
+
+        let kept = ObservedSets::of(tables, &name, &all).unwrap();
+        if kept != expected {
+            return Err(format!(
+                "sets: reports on {name} say {expected:?}, and state keeps {kept:?}"
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,502 @@
+//! Invariants 5 to 9, and invariant 10 for rollouts.
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    command::{Action, Command},
+    fleet::{
+        EnvironmentAction, FleetAction,
+        chunk::chunk_numbers,
+        observation::{AssignedBy, Progress},
+    },
+    gate::Gate,
+    rollout::{Purpose, Rollout, RolloutAction, RolloutCounts, RolloutState, Verdict},
+};
+use swell_rules::{
+    assignment::assigned_release,
+    context::Applied,
+    rollout::{availability, blame::targets_to_blame},
+};
+use swell_values::{
+    ids::{ReleaseId, RolloutId},
+    principal::Role,
+    subject::Subject,
+};
+
+use super::{Check, Checks, availability::place_of};
+use crate::{history::History, state};
+
+impl Checks {
+    pub(super) fn rollouts(
+        &mut self,
+        history: &History,
+        command: &Command,
+        applied: &Applied,
+    ) -> Check {
+        if let Action::Environment(EnvironmentAction::ClearQuarantine { name, release }) =
+            &command.action
+        {
+            self.bad.remove(&(name.clone(), release.clone()));
+        }
+        if let Action::Environment(EnvironmentAction::CatchUp {
+            name,
+            pipeline,
+            targets,
+            given_up,
+        }) = &command.action
+        {
+            self.catching_up(history, &(name.clone(), pipeline.clone()), targets, given_up)?;
+            let deployment = state::deployment(&history.world.tables, name, pipeline).unwrap();
+            if !targets.is_empty()
+                && deployment
+                    .quarantined
+                    .iter()
+                    .any(|kept| Some(&kept.release) == deployment.stable.as_ref())
+            {
+                return Err(format!(
+                    "8: {targets:?} follow {:?}, which is quarantined",
+                    deployment.stable
+                ));
+            }
+        }
+
+        if let Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) =
+            &command.action
+        {
+            self.caught_up.remove(&(name.clone(), pipeline.clone()));
+        }
+        if let Action::Fleet(FleetAction::Uncordon { name }) = &command.action {
+            self.uncordoned(history, name, applied)?;
+        }
+        if let Action::Rollout(RolloutAction::Abort { rollout, .. }) = &command.action {
+            self.aborted.insert(*rollout);
+        }
+        if let Action::Rollout(RolloutAction::Promote { rollout, force: true, why: Some(_) }) =
+            &command.action
+        {
+            self.accepted.insert(*rollout, history.rollout(*rollout).sets.accepted);
+        }
+
+        let changed = state::changed_rollouts(applied);
+        for id in &changed {
+            self.rollout(history, command, &history.rollout(*id))?;
+        }
+
+        match &command.action {
+            Action::Rollout(RolloutAction::Start { rollout, .. })
+                if history.rollout(*rollout).started_at.is_some() =>
+            {
+                let preempted = changed
+                    .iter()
+                    .map(|id| history.rollout(*id))
+                    .find(|open| open.preempted_by == Some(*rollout));
+                if let Some(preempted) = preempted {
+                    stays_as_it_was(history, &preempted, &history.rollout(*rollout))?;
+                }
+                self.take_over(history, &history.rollout(*rollout));
+            }
+            Action::Rollout(RolloutAction::AssignTargets { rollout, .. }) => {
+                let rollout = history.rollout(*rollout);
+                let before = self
+                    .changed
+                    .insert(rollout.id, rollout.sets.changed.clone())
+                    .unwrap_or_default();
+                let changed = &rollout.sets.changed - before;
+                self.of_this_wave(&rollout, &changed)?;
+                self.availability(history, &rollout, AssignedBy::Change(rollout.id), &changed)?;
+            }
+            Action::Rollout(RolloutAction::RevertTargets { rollout, .. }) => {
+                let rollout = history.rollout(*rollout);
+                let before = self
+                    .reverted
+                    .insert(rollout.id, rollout.sets.reverted.clone())
+                    .unwrap_or_default();
+                self.availability(
+                    history,
+                    &rollout,
+                    AssignedBy::Revert(rollout.id),
+                    &(&rollout.sets.reverted - before),
+                )?;
+            }
+            _ => {}
+        }
+        if changed.is_empty() { Ok(()) } else { assigned_by_waves(history) }
+    }
+
+    fn rollout(&mut self, history: &History, command: &Command, rollout: &Rollout) -> Check {
+        let id = rollout.id;
+        self.same_state(Subject::Rollout(id), rollout.state.name())?;
+        // Invariant 9: an abort wins.
+        let resists = rollout.state.is_forward() || rollout.state == RolloutState::Deployed;
+        if self.aborted.contains(&id) && resists {
+            return Err(format!("9: {id} was aborted and is {}", rollout.state));
+        }
+        if rollout.state == RolloutState::Blocked {
+            return Ok(());
+        }
+
+        head_agrees_with_sets(history, rollout)?;
+        // Invariant 5: no wave passes without a verdict.
+        let judged =
+            if rollout.state == RolloutState::Deployed { rollout.wave + 1 } else { rollout.wave };
+        for wave in 0..judged {
+            let last = rollout.verdicts.iter().rfind(|record| record.wave == wave);
+            match last.map(|record| (record.verdict, record.by.role)) {
+                Some((Verdict::Pass, _)) => {}
+                Some((Verdict::Overridden, role)) if role != Role::System => {}
+                other => return Err(format!("5: {id} went past wave {wave} with {other:?}")),
+            }
+        }
+
+        steps_passed_their_checks(rollout)?;
+        // Invariant 6: the members of the waves do not change.
+        let waves: Vec<_> = rollout.plan.waves.iter().map(|wave| wave.targets.clone()).collect();
+        if !waves.is_empty() {
+            let planned = self.waves.entry(id).or_insert_with(|| waves.clone());
+            if *planned != waves && rollout.started_at.is_some() {
+                return Err(format!("6: the waves of {id} have changed"));
+            }
+        }
+
+        if state::rollout_of(&command.action) == Some(id) {
+            self.verdict(history, command, rollout)?;
+            self.note_bake(history, rollout);
+        }
+
+        let moved: Vec<_> = self.moved.iter().filter(|(moved, _)| *moved == id).cloned().collect();
+        moved.iter().try_for_each(|(_, to)| self.arrived(history, rollout, to))?;
+        let has_worked = rollout.started_at.is_some() && rollout.state != RolloutState::Preempted;
+        if has_worked && rollout.state.is_end() && !moved.is_empty() {
+            self.forget_disturbed(rollout);
+        }
+        Ok(())
+    }
+
+    fn note_bake(&mut self, history: &History, rollout: &Rollout) {
+        if rollout.gate != Gate::Bake || !rollout.state.is_forward() {
+            self.baking.remove(&rollout.id);
+        } else if self
+            .baking
+            .get(&rollout.id)
+            .is_none_or(|(step, _)| *step != (rollout.wave, rollout.step))
+        {
+            self.baking.insert(rollout.id, ((rollout.wave, rollout.step), history.world.now));
+        }
+    }
+
+    /// Invariant 5: a wave passes only if each target reports that it is healthy or was accepted by
+    /// a person. The leader passes a wave only after its bake has elapsed in true time.
+    fn verdict(&mut self, history: &History, command: &Command, rollout: &Rollout) -> Check {
+        let id = rollout.id;
+        let Action::Rollout(RolloutAction::RecordVerdict {
+            wave,
+            gate,
+            verdict: Verdict::Pass,
+            ..
+        }) = &command.action
+        else {
+            return Ok(());
+        };
+
+        if *gate == Gate::Bake {
+            let baked = self
+                .baking
+                .get(&id)
+                .map(|(_, since)| history.world.now.since(*since))
+                .unwrap_or_default();
+            let is_leader = command.principal.name == "leader";
+            return match baked < rollout.settings.bake && is_leader {
+                true => Err(format!("5: {id} baked for {baked} of {}", rollout.settings.bake)),
+                false => Ok(()),
+            };
+        }
+
+        if *gate != Gate::Convergence {
+            return Ok(());
+        }
+        let max_failures = rollout.plan.waves[*wave as usize].max_failures;
+        let wave = &self.waves[&id][*wave as usize] & &history.members(&rollout.environment);
+        let unhealthy = |target: &u32| {
+            let runs = runs(history, rollout, *target);
+            !self.said_healthy(&rollout.environment, &rollout.release, *target)
+                || runs.is_some_and(|runs| runs != rollout.release)
+        };
+        let free = self
+            .disturbances
+            .get(&place_of(rollout))
+            .map(|book| book.free.clone())
+            .unwrap_or_default();
+        let bad: RoaringBitmap =
+            (&wave & &rollout.sets.changed).into_iter().filter(unhealthy).collect();
+        let bad = if rollout.purpose == Purpose::Rollback { bad - &self.lost } else { bad } - free;
+        let bad = bad
+            - self
+                .accepted
+                .get(&id)
+                .map(|accepted| accepted & &rollout.sets.accepted)
+                .unwrap_or_default();
+
+        if bad.len() > u64::from(max_failures) && rollout.stable.is_some() {
+            return Err(format!(
+                "5: a wave of {id} passed although {bad:?} are not healthy: {:?}",
+                rollout.sets
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks what must hold when a rollout enters the state `to`.
+    fn arrived(&mut self, history: &History, rollout: &Rollout, to: &str) -> Check {
+        let id = rollout.id;
+        let release = &rollout.release;
+        // Unless the rollout has changed a target, nothing needs reverting: stragglers that were at
+        // risk when it began have been assigned the stable release all along.
+        let has_moved = self.changed.get(&id).is_some_and(|changed| !changed.is_empty())
+            || !rollout.before.is_empty();
+        let touched = if has_moved {
+            rollout.touched() & history.members(&rollout.environment)
+        } else {
+            RoaringBitmap::new()
+        };
+
+        if matches!(to, "rolled-back" | "failed") && rollout.rollback_reason.is_some() {
+            // Targets that are not reverted by the end would all change at once. Lost targets are
+            // exempt, because they catch up in steps later.
+            let left = &touched - self.reverted.get(&id).cloned().unwrap_or_default() - &self.lost;
+            if !left.is_empty() {
+                return Err(format!("7: {id} is {to}, and {left:?} were not reverted before"));
+            }
+        }
+
+        let place = (rollout.environment.clone(), release.clone());
+        if matches!(to, "rolled-back" | "canceled")
+            && rollout.purpose == Purpose::Rollback
+            && rollout.started_at.is_some()
+        {
+            let deployment =
+                state::deployment(&history.world.tables, &rollout.environment, &rollout.pipeline)
+                    .unwrap();
+            if deployment
+                .quarantined
+                .iter()
+                .any(|kept| Some(&kept.release) == deployment.stable.as_ref())
+            {
+                return Err(format!(
+                    "8: {id} was aborted, and the release that stays is quarantined"
+                ));
+            }
+        }
+
+        match to {
+            // Invariant 7: a rollback ends only when its targets are restored.
+            "rolled-back" => {
+                for target in touched {
+                    let said = self.said(&rollout.deployment_id(), target);
+                    let is_back = match (said, &rollout.stable) {
+                        (None, stable) => stable.is_none(),
+                        (Some(_), Some(stable)) => {
+                            self.said_healthy(&rollout.environment, stable, target)
+                        }
+                        (Some(said), None) => {
+                            said.release.is_none() && said.progress == Progress::Stopped
+                        }
+                    };
+
+                    if !is_back && !rollout.sets.left_out.contains(target) {
+                        return Err(format!(
+                            "7: {id} is rolled back, but target {target} is not: {said:?}"
+                        ));
+                    }
+
+                    let runs = runs(history, rollout, target)
+                        .filter(|runs| Some(runs) != rollout.stable.as_ref());
+                    if let Some(runs) = runs
+                        && !rollout.sets.left_out.contains(target)
+                    {
+                        return Err(format!(
+                            "7: {id} is rolled back, but target {target} runs {runs:?}, whatever it said"
+                        ));
+                    }
+                }
+            }
+            // Invariant 8: a quarantined release is not deployed.
+            "deploying" if self.bad.contains(&place) => {
+                return Err(format!("8: {id} deploys {release}, which was rolled back"));
+            }
+            // A rollout that redeploys the stable release rolls back to that same release, so the
+            // release is not to blame.
+            "rolling-back"
+                if has_moved
+                    && rollout.purpose == Purpose::Deploy
+                    && rollout.stable.as_ref() != Some(release) =>
+            {
+                self.bad.insert(place);
+            }
+            _ => {}
+        }
+
+        // Invariant 8 does not cover a release whose machines were at fault.
+        if let Some(reason) = &rollout.rollback_reason
+            && !targets_to_blame(rollout, reason).is_empty()
+        {
+            self.bad.remove(&(rollout.environment.clone(), release.clone()));
+        }
+        Ok(())
+    }
+
+    /// Invariants 6 and 9: the release is assigned only to targets of this wave and of earlier
+    /// waves, and to no target after an abort.
+    fn of_this_wave(&self, rollout: &Rollout, changed: &RoaringBitmap) -> Check {
+        let id: RolloutId = rollout.id;
+        if self.aborted.contains(&id) || !rollout.state.is_forward() {
+            return Err(format!(
+                "9: {id} is {} and assigns its release to {changed:?}",
+                rollout.state
+            ));
+        }
+
+        let planned = self.waves.get(&id).into_iter().flatten().take(rollout.wave as usize + 1);
+        let planned = planned.fold(RoaringBitmap::new(), |all, wave| all | wave);
+        if changed.is_subset(&planned) {
+            return Ok(());
+        }
+
+        Err(format!(
+            "6: wave {} of {id} assigns its release to {changed:?}, and {planned:?} are its targets so far",
+            rollout.wave
+        ))
+    }
+}
+
+/// Invariant 5: each completed step was either promoted, or passed after all of its checks had
+/// passed. Only verdicts since the step last began count.
+fn steps_passed_their_checks(rollout: &Rollout) -> Check {
+    for (wave, planned) in (0..).zip(&rollout.plan.waves) {
+        let is_behind = |step| {
+            (wave, step) < (rollout.wave, rollout.step) || rollout.state == RolloutState::Deployed
+        };
+        for (step, planned) in (0..).zip(&planned.steps).filter(|(step, _)| is_behind(*step)) {
+            let of_step = rollout
+                .verdicts
+                .iter()
+                .rev()
+                .filter(|record| (record.wave, record.step) == (wave, step));
+            let last_try = of_step.take_while(|record| {
+                !matches!(record.verdict, Verdict::Suspect | Verdict::Inconclusive)
+                    || rollout.settings.irreversible
+            });
+            let verdicts: Vec<(Gate, Verdict)> =
+                last_try.map(|record| (record.gate, record.verdict)).collect();
+            let is_checked =
+                planned.checks.iter().all(|check| verdicts.contains(&(*check, Verdict::Pass)));
+            let last = verdicts
+                .first()
+                .filter(|(gate, _)| *gate == planned.gate)
+                .map(|(_, verdict)| *verdict);
+            if last != Some(Verdict::Overridden) && (last != Some(Verdict::Pass) || !is_checked) {
+                return Err(format!(
+                    "5: {} went past {planned:?} of wave {wave} with {verdicts:?}",
+                    rollout.id
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The release that the agent of `target` follows, regardless of its reports. `None` if the agent
+/// follows no release.
+fn runs(history: &History, rollout: &Rollout, target: u32) -> Option<ReleaseId> {
+    let agent = history.agents.iter().find(|agent| agent.target == Some(target))?;
+    agent.workloads.get(&rollout.deployment_id())?.assigned.clone()
+}
+
+/// Invariant 4: starting a `rollback` changes none of the targets that the `preempted` rollout had
+/// changed.
+fn stays_as_it_was(history: &History, preempted: &Rollout, rollback: &Rollout) -> Check {
+    let deployment =
+        state::deployment(&history.world.tables, &rollback.environment, &rollback.pipeline)
+            .unwrap();
+    for target in (&preempted.sets.changed | &preempted.sets.reverted)
+        & history.members(&rollback.environment)
+    {
+        let [before, now] = [preempted, rollback]
+            .map(|rollout| assigned_release(&deployment, Some(rollout), target));
+        if before != now {
+            return Err(format!(
+                "4: the start of {} moves target {target} from {before:?} to {now:?}",
+                rollback.id
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Invariant 6: an open rollout does not change targets that are in none of its waves, and a
+/// deployment retains only targets that belong to its environment.
+fn assigned_by_waves(history: &History) -> Check {
+    for (deployment, rollout) in state::deployments_at_work(&history.world.tables) {
+        let members = history.members(&deployment.environment);
+        if let Some(retained) =
+            deployment.retained.iter().find(|(_, targets)| !targets.is_subset(&members))
+        {
+            return Err(format!(
+                "6: {} retains {retained:?}, of which some have left",
+                deployment.environment
+            ));
+        }
+
+        let Some(rollout) = rollout else { continue };
+        let planned =
+            rollout.plan.waves.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
+        for index in members - planned {
+            let assigned = assigned_release(deployment, Some(&rollout), index);
+            let elsewhere = deployment.retained.iter().chain(&rollout.before);
+            let is_known = elsewhere
+                .filter(|(_, targets)| targets.contains(index))
+                .any(|(kept, _)| *kept == assigned);
+            if assigned.as_ref() == Some(&rollout.release)
+                && assigned != deployment.stable
+                && !is_known
+            {
+                return Err(format!(
+                    "6: target {index} is in no wave and was assigned {assigned:?}"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the rollout's head agrees with its target sets. Batches and reports read only some
+/// chunks, and rely on the head for the others.
+fn head_agrees_with_sets(history: &History, rollout: &Rollout) -> Check {
+    let id = rollout.id;
+    let counts = RolloutCounts::of(&rollout.sets);
+    if rollout.counts != counts {
+        return Err(format!(
+            "head: {id} counts {:?}, and its sets have {counts:?}",
+            rollout.counts
+        ));
+    }
+
+    let mut awaited = &rollout.sets.reverted - &rollout.sets.restored;
+    if availability::is_stepwise(rollout) {
+        awaited |= availability::at_risk(
+            rollout,
+            &history.members(&rollout.environment),
+            &RoaringBitmap::new(),
+        );
+    }
+
+    if !rollout
+        .unsettled_chunks
+        .as_ref()
+        .is_some_and(|unsettled| chunk_numbers(&awaited).all(|chunk| unsettled.contains(&chunk)))
+    {
+        return Err(format!(
+            "head: {id} waits for {awaited:?}, and its unsettled chunks are {:?}",
+            rollout.unsettled_chunks
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,3 @@
+//! What servers and runners both compute about build caches.
+
+pub mod keys;

@@ -1,0 +1,111 @@
+//! The reports that a runner sends about an attempt, and the command that each report becomes. A
+//! runner executes code that anybody can push, so its reports are untrusted.
+
+use serde::{Deserialize, Serialize};
+use swell_pipeline_file::{FILE_BYTES_MAX, PipelineFile};
+use swell_records::{
+    build::{AttemptEnd, BuildAction, LossReason, PhaseRecord, facts::AttemptFacts},
+    rejection::Rejection,
+    release::StoredArtifact,
+};
+use swell_values::digest::Digest;
+
+use super::assignment::AttemptKey;
+
+/// Maximum size of an encoded report, in bytes. It allows for a pipeline file plus the report's
+/// other fields.
+pub const REPORT_BYTES_MAX: usize = FILE_BYTES_MAX + (64 << 10);
+
+/// Maximum size, in bytes, of each text field of a report that is written to the Raft log.
+const TEXT_BYTES_MAX: usize = 8 << 10;
+
+/// A runner's report on one attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AttemptReport {
+    /// The runner has accepted the attempt.
+    Acknowledged {
+        /// Reason why the attempt's phases run without isolation. None if they are isolated.
+        unisolated: Option<String>,
+    },
+    /// A phase began or ended.
+    Phase(PhaseRecord),
+    /// The attempt's findings, such as test results and outbound connections.
+    Facts(Box<AttemptFacts>),
+    /// The artifact and its manifest are uploaded.
+    Succeeded {
+        artifact: StoredArtifact,
+        /// Text of the pipeline file. The server parses the text itself, because the rules rely on
+        /// the checks that parsing makes.
+        file: String,
+        log: Option<Digest>,
+    },
+    /// The attempt ended without an artifact.
+    Ended { end: AttemptEnd, log: Option<Digest> },
+}
+
+impl AttemptReport {
+    /// Converts this report into the action that records it, truncating texts to their limit.
+    ///
+    /// # Errors
+    /// When the pipeline file is invalid.
+    pub fn into_action(self, (build, attempt): AttemptKey) -> Result<BuildAction, Rejection> {
+        Ok(match self {
+            Self::Acknowledged { mut unisolated } => {
+                unisolated.iter_mut().for_each(cut);
+                BuildAction::Acknowledge { build, attempt, unisolated }
+            }
+            Self::Phase(phase) => BuildAction::RecordPhase { build, attempt, phase },
+            Self::Facts(mut facts) => {
+                facts.bound();
+                BuildAction::RecordFacts { build, attempt, facts }
+            }
+            Self::Succeeded { artifact, file, log } => {
+                let file = PipelineFile::parse(&file).map_err(|found| {
+                    let why =
+                        found.into_iter().next().map(|first| first.message).unwrap_or_default();
+                    Rejection::Invalid { what: "pipeline file".into(), why }
+                })?;
+                BuildAction::Succeed { build, attempt, artifact, file: Box::new(file), log }
+            }
+            Self::Ended { mut end, log } => {
+                match &mut end {
+                    AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => {
+                        [&mut failure.reason, &mut failure.hint, &mut failure.output]
+                            .into_iter()
+                            .for_each(cut);
+                    }
+                    AttemptEnd::Lost(LossReason::Reported(text)) => cut(text),
+                    AttemptEnd::Lost(_) | AttemptEnd::Succeeded | AttemptEnd::Canceled => {}
+                }
+                BuildAction::EndAttempt { build, attempt, end, log }
+            }
+        })
+    }
+}
+
+fn cut(text: &mut String) {
+    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+}
+
+/// Kind of object that a runner uploads for an attempt. Each kind has its own size limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UploadKind {
+    Artifact,
+    Manifest,
+    /// The attempt's failed test cases.
+    Tests,
+    Log,
+}
+
+impl UploadKind {
+    /// The stable name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Artifact => "artifact",
+            Self::Manifest => "manifest",
+            Self::Tests => "tests",
+            Self::Log => "log",
+        }
+    }
+}

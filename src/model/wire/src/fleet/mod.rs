@@ -1,0 +1,3 @@
+//! What an agent tells programs on its own machine.
+
+pub mod local_status;

@@ -1,0 +1,22 @@
+//! The messages between processes, and what both ends compute from them. Agents, gateways and
+//! runners know the model only up to this layer.
+//!
+//! - `protocol`: versions, limits, and the session of an agent
+//! - `desired`, `task`, `service_logs`, `distribution`, `fleet`: between servers and agents
+//! - `build`: between servers and runners
+//! - `routing`: between servers and gateways
+//! - `identity`: joining the cluster
+//! - `content`: between the servers' content stores
+//! - `interfaces`: traits between crates that must not import each other
+
+pub mod build;
+pub mod content;
+pub mod desired;
+pub mod distribution;
+pub mod fleet;
+pub mod identity;
+pub mod interfaces;
+pub mod protocol;
+pub mod routing;
+pub mod service_logs;
+pub mod task;

@@ -1,0 +1,7 @@
+//! The routes that gateways receive, and the traffic that they report.
+
+pub mod measurement;
+pub mod messages;
+pub mod table;
+pub mod traffic;
+pub mod update;

@@ -1,0 +1,201 @@
+//! The measurements that gateways take of users' requests, and how servers add them up. Every
+//! report is cumulative, so a lost or repeated report does no harm and a new leader needs no
+//! history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use swell_analysis::{Assessment, Report, Totals};
+use swell_records::rollout::{BlownFuse, Deployment};
+use swell_values::{
+    ids::{EnvironmentName, GatewayId, PipelineName, ReleaseId, RolloutId, ServiceName},
+    service::ServiceKey,
+    units::Millis,
+};
+
+/// Time between two [`TrialReport`]s of a gateway.
+pub const TRIALS_EVERY: Millis = Millis::from_secs(1);
+
+/// Time between two messages with [`RecentTraffic`].
+pub const RECENT_EVERY: Millis = Millis::from_secs(2);
+
+/// The time that [`RecentTraffic`] covers.
+pub const RECENT_WINDOW: Millis = Millis::from_secs(60);
+
+/// What one gateway has measured of one service whose split is on trial. It is sent also when there
+/// was no request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrialReport {
+    pub service: ServiceKey,
+    /// [`Split::rollout`](crate::rollout::Split::rollout) of the split in force.
+    pub rollout: RolloutId,
+    /// [`Split::rounds`](crate::rollout::Split::rounds) of the split in force.
+    pub round: u32,
+    /// [`GatewayShares::region`](crate::rollout::GatewayShares::region) of the gateway.
+    pub region: Option<String>,
+    /// Time since the gateway applied the weight of this bake. Zero if the gateway is not measuring
+    /// for a round.
+    pub watched: Millis,
+    /// Whether the gateway has taken all traffic from the new release.
+    pub is_fuse_blown: bool,
+    /// Empty if the gateway is not measuring for a round.
+    pub report: Report,
+}
+
+/// The requests of one release of a service at one gateway, within [`RECENT_WINDOW`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecentTraffic {
+    pub service: ServiceKey,
+    /// `None` for the requests that the gateway refused, because the service had no instance.
+    pub release: Option<ReleaseId>,
+    pub totals: Totals,
+}
+
+/// Identifies the reports of one round.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrialKey {
+    pub pipeline: PipelineName,
+    pub environment: EnvironmentName,
+    pub rollout: RolloutId,
+    pub round: u32,
+}
+
+impl TrialKey {
+    /// The current round of `deployment`. None unless its split is on trial.
+    pub fn of(deployment: &Deployment) -> Option<Self> {
+        let split = deployment.split.as_ref().filter(|split| split.trial().is_some())?;
+        let pipeline = deployment.pipeline.clone();
+        let environment = deployment.environment.clone();
+        Some(Self { pipeline, environment, rollout: split.rollout, round: split.rounds })
+    }
+}
+
+/// Identifies the assessments of a rollout's current bake, for one service at the gateways of one
+/// region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeriesKey {
+    pub rollout: RolloutId,
+    pub service: ServiceName,
+    pub region: Option<String>,
+}
+
+/// An assessment during a bake. Its figures count from the start of the bake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeriesPoint {
+    pub watched_ms: u64,
+    pub assessment: Assessment,
+}
+
+/// The fresh reports of several gateways on one round, added up.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TrialTraffic {
+    /// By service and [`TrialReport::region`].
+    pub reports: BTreeMap<(ServiceName, Option<String>), Report>,
+    /// The gateways that have reported on this round.
+    pub gateways: BTreeSet<GatewayId>,
+    /// The longest [`TrialReport::watched`].
+    pub watched: Millis,
+    /// A fuse that has blown, in this round or an earlier one.
+    pub fuse: Option<BlownFuse>,
+}
+
+impl TrialTraffic {
+    /// Adds a report of the gateway `id`, if it is about the round `key`.
+    pub fn add(&mut self, key: &TrialKey, id: &GatewayId, name: &str, trial: &TrialReport) {
+        let ServiceKey { pipeline, environment, service } = &trial.service;
+        if (pipeline, environment, trial.rollout) != (&key.pipeline, &key.environment, key.rollout)
+        {
+            return;
+        }
+        if trial.is_fuse_blown {
+            self.fuse = Some(BlownFuse { gateway: name.to_owned(), service: service.clone() });
+        }
+
+        if trial.round == key.round {
+            self.reports
+                .entry((service.clone(), trial.region.clone()))
+                .or_default()
+                .merge(&trial.report);
+            self.gateways.insert(id.clone());
+            self.watched = self.watched.max(trial.watched);
+        }
+    }
+
+    /// Adds what the gateways of another server have reported.
+    pub fn merge(&mut self, other: Self) {
+        for (group, report) in other.reports {
+            self.reports.entry(group).or_default().merge(&report);
+        }
+        self.gateways.extend(other.gateways);
+        self.watched = self.watched.max(other.watched);
+        self.fuse = self.fuse.take().or(other.fuse);
+    }
+}
+
+/// The requests within [`RECENT_WINDOW`] at several gateways, by environment and release.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RecentTotals(
+    BTreeMap<(PipelineName, EnvironmentName), BTreeMap<Option<ReleaseId>, Totals>>,
+);
+
+impl RecentTotals {
+    /// Adds the requests of one service at one gateway.
+    pub fn add(&mut self, recent: &RecentTraffic) {
+        let releases = self
+            .0
+            .entry((recent.service.pipeline.clone(), recent.service.environment.clone()))
+            .or_default();
+        releases.entry(recent.release.clone()).or_default().add(&recent.totals);
+    }
+
+    /// Adds what the gateways of another server have reported.
+    pub fn merge(&mut self, other: Self) {
+        for (deployment, releases) in other.0 {
+            let known = self.0.entry(deployment).or_default();
+            for (release, totals) in releases {
+                known.entry(release).or_default().add(&totals);
+            }
+        }
+    }
+
+    /// The deployments that had requests.
+    pub fn deployments(&self) -> impl Iterator<Item = &(PipelineName, EnvironmentName)> {
+        self.0.keys()
+    }
+
+    /// The requests of `deployment`.
+    pub fn of(&self, deployment: &Deployment) -> Totals {
+        let mut sum = Totals::default();
+        for (_, totals) in self.by_release(deployment) {
+            sum.add(totals);
+        }
+        sum
+    }
+
+    /// The requests of `deployment`, excluding releases that no longer get traffic, so that a
+    /// rollback or a fix shows its effect at once.
+    pub fn of_serving_releases(&self, deployment: &Deployment) -> Totals {
+        let mut sum = Totals::default();
+        for (_, totals) in self.by_serving_release(deployment) {
+            sum.add(totals);
+        }
+        sum
+    }
+
+    /// The same requests by release. Those that found no instance have none.
+    pub fn by_serving_release(
+        &self,
+        deployment: &Deployment,
+    ) -> impl Iterator<Item = (Option<&ReleaseId>, &Totals)> {
+        self.by_release(deployment)
+            .filter(move |(release, _)| release.is_none_or(|release| deployment.may_serve(release)))
+    }
+
+    fn by_release(
+        &self,
+        deployment: &Deployment,
+    ) -> impl Iterator<Item = (Option<&ReleaseId>, &Totals)> {
+        let releases = self.0.get(&(deployment.pipeline.clone(), deployment.environment.clone()));
+        releases.into_iter().flatten().map(|(release, totals)| (release.as_ref(), totals))
+    }
+}

@@ -1,0 +1,3 @@
+//! What servers and agents exchange about tasks.
+
+pub mod messages;

@@ -1,0 +1,62 @@
+//! The views of conditions, and the words for them.
+
+mod wording;
+
+use std::collections::BTreeMap;
+
+use swell_api::{build::BuildView, cluster::ConditionView, open::Open};
+use swell_records::{
+    build::Build,
+    condition::{ConditionKind, RecordedCondition},
+    tables::{ReadTables, TablesError},
+};
+use swell_rules::condition::find_in_state;
+use swell_values::{subject::Subject, units::Timestamp};
+
+use crate::build::brief_build;
+
+pub use self::wording::describe;
+pub(crate) use self::wording::{NO_GATEWAY_REMEDY, advice};
+
+/// The notice for a failed build.
+pub fn build_condition(build: &Build) -> ConditionView {
+    let BuildView { id, pipeline, failure, ended_at, .. } = brief_build(build, None);
+    let branch = build.branch().unwrap_or(&build.git_ref);
+
+    let subject = Subject::Build(build.id).to_string();
+    ConditionView {
+        id: format!("{subject}/notice"),
+        kind: Open::Known(ConditionKind::BuildFailed),
+        failure: false,
+        subject,
+        summary: format!("The last build of {pipeline} on {branch} failed"),
+        pipeline: Some(pipeline),
+        environment: None,
+        detail: failure,
+        remedy: format!("run `swell why {id}`"),
+        since: ended_at,
+    }
+}
+
+/// All failures at the wall-clock time `now`. This reads the health of every deployment.
+pub fn failure_conditions<T: ReadTables>(
+    tables: &T,
+    now: Timestamp,
+) -> Result<Vec<ConditionView>, TablesError> {
+    let mut recorded = BTreeMap::new();
+    for record in RecordedCondition::all(tables)? {
+        recorded.insert(record.condition.id.clone(), record);
+    }
+
+    let mut failures = Vec::new();
+    for finding in find_in_state(tables, now)? {
+        let since = recorded.remove(&finding.id).map(|record| record.since);
+        failures.push(ConditionView::new(describe(finding, now), since));
+    }
+    for record in recorded.into_values() {
+        if record.condition.kind.is_observed_by_leader() {
+            failures.push(ConditionView::new(record.condition, Some(record.since)));
+        }
+    }
+    Ok(failures)
+}

@@ -1,0 +1,253 @@
+//! The summary, the detail and the remedy for each cause of a condition.
+
+use swell_api::{
+    access::certificate::order_hint,
+    fleet::{
+        detachment::DetachmentView,
+        services::{shortfall_remedy, shortfall_why},
+    },
+    reason,
+    traffic::judgment,
+};
+use swell_records::{
+    cluster::actor_failure::ActorFailure,
+    condition::{Condition, ConditionKind},
+};
+use swell_rules::{
+    condition::{Cause, Finding},
+    failing_requests::Advice,
+    health::ServiceHealth,
+};
+use swell_values::{
+    ids::{DeploymentId, ServiceName},
+    subject::Subject,
+    units::Timestamp,
+};
+
+use crate::{detachment::detachment_view, members};
+
+/// What to do about a deployment without a connected gateway.
+pub(crate) const NO_GATEWAY_REMEDY: &str =
+    "start one of the gateways that `swell gateway ls` lists";
+
+const UNREACHABLE_REMEDY: &str =
+    "check the machines that `swell fleet ls --connected false` lists, and their agents";
+
+const DAY_MS: u64 = 86_400_000;
+
+struct Wording {
+    summary: String,
+    detail: Option<String>,
+    remedy: String,
+}
+
+impl Wording {
+    fn new(summary: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { summary: summary.into(), detail: None, remedy: remedy.into() }
+    }
+
+    fn detail(self, detail: impl Into<String>) -> Self {
+        Self { detail: Some(detail.into()), ..self }
+    }
+}
+
+/// Puts `finding` into words, at the wall-clock time `now`.
+pub fn describe(finding: Finding, now: Timestamp) -> Condition {
+    let Wording { summary, detail, remedy } = wording(&finding, now);
+    let Finding { id, kind, subject, pipeline, count, .. } = finding;
+    Condition { id, kind, subject, pipeline, count, summary, detail, remedy }
+}
+
+fn wording(finding: &Finding, now: Timestamp) -> Wording {
+    match &finding.cause {
+        Cause::Service { deployment, name, health } => service(finding, deployment, name, health),
+        Cause::InstancesFailing { deployment, targets } => Wording::new(
+            format!("{} fails on {}", named(deployment), reason::targets(targets)),
+            format!("run `swell why {}`", deployment.pipeline),
+        ),
+        Cause::NoGateway { deployment } => Wording::new(
+            format!("No gateway of {} is connected", named(deployment)),
+            NO_GATEWAY_REMEDY,
+        )
+        .detail("users may not reach it at all"),
+        Cause::RequestsFailing { deployment, failing, advice: next } => {
+            let failed = judgment::failed_of(failing.errors, failing.requests);
+            Wording::new(format!("{} fails its users", named(deployment)), advice(next, deployment))
+                .detail(format!("{failed} failed in one minute"))
+        }
+        Cause::FirstDeployFailed {
+            deployment: DeploymentId { pipeline, environment },
+            rollout,
+        } => Wording::new(
+            format!("{pipeline} does not run in {environment}"),
+            format!(
+                "run `swell why {}`; if it is not to run there, \
+                 `swell undeploy {pipeline} --env {environment}`",
+                rollout.rollout
+            ),
+        )
+        .detail(format!("its first deploy, of {}, did not succeed", rollout.release)),
+        Cause::Detached(comparison) => {
+            let DetachmentView { summary, hint, .. } = detachment_view(comparison);
+            Wording::new(format!("{} is detached", named(&comparison.deployment)), hint)
+                .detail(summary)
+        }
+        Cause::GatewayLost { name } => Wording::new(
+            format!("Gateway {name} is not connected"),
+            format!("start it; if it is gone for good, run `swell gateway rm {name}`"),
+        ),
+        Cause::TargetsUnreachable(targets) => {
+            let verb = if targets.count == 1 { "is" } else { "are" };
+            Wording::new(
+                format!("{} {verb} unreachable", reason::targets(targets)),
+                UNREACHABLE_REMEDY,
+            )
+        }
+        Cause::DiskFull(targets) => Wording::new(
+            format!("The disk is full on {}", reason::targets(targets)),
+            "free space for the agent's directory and the services' data, or enlarge the disk",
+        )
+        .detail("services there may fail to write, restart or get a new release"),
+        Cause::Server { id, info, problem } => {
+            let (problem, remedy) =
+                members::explain(*id, &info.peer_address, problem.clone(), true);
+            Wording::new(format!("Server {id} ({}) {problem}", info.name), remedy)
+        }
+        Cause::AwaitsUpgrade(names) => Wording::new(
+            match finding.count {
+                1 => "1 machine still runs version 0.1.0".to_owned(),
+                count => format!("{count} machines still run version 0.1.0"),
+            },
+            "upgrade and restart them; until then they get nothing new, and rollouts wait",
+        )
+        .detail(names.join(", ")),
+        Cause::SnapshotDamaged => Wording::new(
+            "The leader's snapshot is damaged",
+            "check the leader's disk, and run `swell cluster transfer-leader`",
+        )
+        .detail("no new or lagging server can catch up from it"),
+        Cause::StoreFull => Wording::new(
+            "The servers have too little disk space for builds",
+            "free or add space; `swell cluster status` shows each server's disk",
+        ),
+        Cause::RepositoryDamaged(name) => Wording::new(
+            format!("Repository {name} is unusable"),
+            format!("remove it with `swell repo rm {name}`, create it again, and push"),
+        )
+        .detail("no server has the git objects of one of its pushes"),
+        Cause::ActorFailing(failure) => actor(failure),
+        Cause::BackupFailed { server, why } => Wording::new(
+            format!("The scheduled backup on {server} failed"),
+            "remove the cause; the server tries again within ten minutes",
+        )
+        .detail(why),
+        Cause::BackupIncomplete { missing_objects } => Wording::new(
+            "The newest backup is incomplete",
+            "the server's log names the objects; bring back all servers, and back up again",
+        )
+        .detail(format!("no server could deliver {missing_objects} of its objects")),
+        Cause::BackupOverdue { server, every } => Wording::new(
+            format!("The scheduled backup on {server} is overdue"),
+            "check that server and its backup directory; meanwhile run `swell backup create`",
+        )
+        .detail(format!("it should be written every {every}")),
+        Cause::CertificateFailing { host, why } => {
+            Wording::new(format!("The order of a certificate for {host} failed"), order_hint(why))
+                .detail(why)
+        }
+        Cause::CertificateExpiring { host, at, why } => Wording {
+            summary: format!("The certificate for {host} {}", expiry(*at, now)),
+            detail: why.as_ref().map(|why| format!("its renewal failed: {why}")),
+            remedy: order_hint(why.as_deref().unwrap_or_default()).to_owned(),
+        },
+        Cause::TokensExpiring { holder, at } => Wording {
+            summary: format!("The token of {holder} {}", expiry(*at, now)),
+            detail: (finding.count > 1).then(|| format!("{} expire soon", finding.count)),
+            remedy: "see `swell token ls --state expiring`, and renew or revoke each".to_owned(),
+        },
+    }
+}
+
+fn service(
+    finding: &Finding,
+    deployment: &DeploymentId,
+    name: &ServiceName,
+    health: &ServiceHealth,
+) -> Wording {
+    let state = match finding.kind {
+        ConditionKind::ServiceDown => "is down",
+        ConditionKind::ServiceUnknown => "is on unreachable targets only",
+        _ => "is short of instances",
+    };
+    let remedy = match &health.shortfall {
+        Some(shortfall) => shortfall_remedy(shortfall, deployment, name),
+        None if finding.kind == ConditionKind::ServiceUnknown => UNREACHABLE_REMEDY.to_owned(),
+        None => format!("run `swell why {}`", deployment.pipeline),
+    };
+
+    let mut detail = format!("{} of {} instances known to serve", health.serving, health.wanted);
+    if let Some(shortfall) = &health.shortfall {
+        detail += &format!(": {}", shortfall_why(shortfall));
+    }
+    if finding.count > 1 {
+        detail += &format!("; {} services lack instances", finding.count);
+    }
+    Wording::new(format!("Service {name} of {} {state}", named(deployment)), remedy).detail(detail)
+}
+
+fn actor(ActorFailure { subject, why, .. }: &ActorFailure) -> Wording {
+    let wording = match subject {
+        Subject::Archive => Wording::new(
+            "The servers cannot archive or delete old data",
+            "if a part of the archive is lost, bring back a server that has it, or restore a \
+             backup; until then the disks fill up",
+        ),
+        _ => Wording::new(
+            format!("The leader's work on {subject} keeps failing"),
+            "read the leader's log; `swell cluster status` names the leader",
+        ),
+    };
+    wording.detail(why)
+}
+
+/// What to do about a deployment that fails its users.
+pub(crate) fn advice(advice: &Advice, deployment: &DeploymentId) -> String {
+    let DeploymentId { pipeline, environment } = deployment;
+    let logs = format!("`swell logs {pipeline} --env {environment}`");
+    match advice {
+        Advice::RestoreInstances => {
+            "the gateways had no instance to ask; this ends a minute after one serves".to_owned()
+        }
+        Advice::Promote(id) => format!(
+            "the old release fails and the new one does not; \
+             run `swell promote {id} --all --why TEXT`"
+        ),
+        Advice::AwaitRollout(id) => format!(
+            "the errors come from the old release; if the new one is the fix, \
+             run `swell promote {id} --all --why TEXT`"
+        ),
+        Advice::AwaitRollback(id) => format!("a rollback is running; see `swell status {id}`"),
+        Advice::FindSharedCause => format!("both releases fail; look for a shared cause in {logs}"),
+        Advice::DeployFix { irreversible: Some(release) } => {
+            format!("{release} is irreversible, so do not roll back; read {logs}, and deploy a fix")
+        }
+        Advice::DeployFix { irreversible: None } => {
+            format!("there is no release to go back to; read {logs}, and deploy a fix")
+        }
+        Advice::RollBack => format!(
+            "if the release is at fault, run `swell rollback {pipeline} --env {environment}`"
+        ),
+    }
+}
+
+fn named(deployment: &DeploymentId) -> String {
+    format!("{} in {}", deployment.pipeline, deployment.environment)
+}
+
+fn expiry(at: Timestamp, now: Timestamp) -> String {
+    match at.since(now).0.div_ceil(DAY_MS) {
+        0 => "has expired".to_owned(),
+        1 => "expires within a day".to_owned(),
+        days => format!("expires within {days} days"),
+    }
+}

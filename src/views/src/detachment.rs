@@ -1,0 +1,90 @@
+//! Explains how a detached deployment differs from its targets.
+
+use swell_api::{fleet::detachment::DetachmentView, reason::targets};
+use swell_records::restore::RestoreRejection;
+use swell_rules::detachment::{Comparison, Difference};
+use swell_values::ids::{DeploymentId, ReleaseId};
+
+/// The view of a detached deployment.
+pub fn detachment_view(comparison: &Comparison) -> DetachmentView {
+    let backup = comparison.recorded.as_ref().map(ReleaseId::to_string);
+    let mut phrases =
+        vec![format!("the backup says {}", backup.as_deref().unwrap_or("that nothing runs"))];
+    for (release, sample) in &comparison.running {
+        phrases.push(format!("{release} runs on {}", targets(sample)));
+    }
+    if comparison.running.is_empty() {
+        phrases.push("no target reports it".to_owned());
+    }
+    phrases.extend(comparison.differences.iter().filter_map(phrase));
+
+    DetachmentView {
+        backup,
+        running: comparison.running.iter().map(|(release, _)| release.to_string()).collect(),
+        summary: phrases.join("; "),
+        hint: hint(comparison),
+    }
+}
+
+fn phrase(difference: &Difference) -> Option<String> {
+    Some(match difference {
+        Difference::Releases | Difference::Deploy => return None,
+        Difference::Silent(sample) => format!("no report yet from {}", targets(sample)),
+        Difference::Strangers(sample) => {
+            format!("gateways route to {}, unknown to the backup", targets(sample))
+        }
+        Difference::Outside(sample) => {
+            format!("the environment lacks {}, where a deploy would stop it", targets(sample))
+        }
+        Difference::Instances => "its instances have moved or were scaled".to_owned(),
+        Difference::Data { service, bound, reported } => format!(
+            "the data of {service} is on {}, but the backup says {}",
+            targets(reported),
+            targets(bound)
+        ),
+        Difference::Flags => "its flags were changed after the backup".to_owned(),
+        Difference::Migration => "a migration was pending at the time of the backup".to_owned(),
+    })
+}
+
+/// The next step, in the order in which a person has to take them.
+fn hint(comparison: &Comparison) -> String {
+    let Comparison { deployment, differences, .. } = comparison;
+    if let Some(rollout) = comparison.rollout {
+        return format!("it attaches when {rollout} has deployed its release");
+    }
+    if differences.is_empty() {
+        return "it attaches once all targets and gateways have reported or timed out".to_owned();
+    }
+    if let Some(first) = differences.iter().find_map(|one| before_deploy(deployment, one)) {
+        return first;
+    }
+
+    let create = match (comparison.lacks_environment, comparison.lacks_pipeline) {
+        (true, true) => "create the environment and the pipeline, ",
+        (true, false) => "create the environment, ",
+        (false, true) => "create the pipeline, ",
+        (false, false) => "",
+    };
+    let DeploymentId { pipeline, environment } = deployment;
+    format!(
+        "{create}repeat later pushes and changes of secrets, and run \
+         `swell deploy {pipeline} -e {environment}`; or undeploy it"
+    )
+}
+
+fn before_deploy(deployment: &DeploymentId, difference: &Difference) -> Option<String> {
+    Some(match difference {
+        Difference::Silent(_) => {
+            "connect the missing targets, or remove them with `swell fleet rm TARGET`".to_owned()
+        }
+        Difference::Strangers(_) => {
+            "join the unknown targets again; after a deploy they would get no requests".to_owned()
+        }
+        Difference::Data { service, .. } => {
+            let service = service.clone();
+            RestoreRejection::DataConflict { deployment: deployment.clone(), service }.hint()
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,23 @@
+//! Builds those responses of the API that read state or ask a rule. Their types are in the crate
+//! `api`, which clients share. A view decides nothing.
+
+pub mod build;
+pub mod build_reason;
+pub mod condition;
+pub mod detachment;
+pub mod distribution;
+pub mod fleet;
+pub mod health;
+pub mod map;
+pub mod members;
+pub mod placement;
+pub mod plan;
+mod plan_traffic;
+pub mod rollout;
+pub mod secret;
+pub mod services;
+pub mod skipped_push;
+pub mod targets;
+mod tests;
+pub mod wait;
+pub mod why;

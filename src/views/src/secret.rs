@@ -1,0 +1,59 @@
+//! Builds the views of secrets and their uses. No view holds a value.
+
+use swell_api::access::secret::{SecretEntryView, SecretUsageView, SecretVersionView, SecretView};
+use swell_records::{
+    rollout::RolloutHead,
+    secret::{Entry, Secret, Version},
+    tables::{ReadTables, TablesError},
+};
+use swell_rules::secret::access::{Replacement, Usage, replacements};
+
+/// The view of `secret`. Without `usages`, this is the short form used in lists.
+pub fn secret_view(secret: Secret, usages: Option<Vec<Usage>>) -> SecretView {
+    let versions_max = if usages.is_some() { usize::MAX } else { 1 };
+    let version = |version: Version| SecretVersionView {
+        number: version.number,
+        vault: version.vault.map(|reference| reference.to_string()),
+        by: version.by.to_string(),
+        created_at: version.created_at.0,
+        revoked_at: version.revoked_at.map(|at| at.0),
+    };
+
+    let entry = |entry: Entry| SecretEntryView {
+        environment: entry.environment.map(|name| name.to_string()),
+        scope: entry.scope.into(),
+        versions: entry.versions.into_iter().take(versions_max).map(version).collect(),
+    };
+    let usage = |usage: Usage| SecretUsageView {
+        pipeline: usage.release.pipeline.to_string(),
+        environment: usage.environment.to_string(),
+        release: usage.release.to_string(),
+        version: usage.version,
+        outdated: usage.is_outdated,
+    };
+
+    let usages = usages.map(|usages| usages.into_iter().map(usage).collect());
+    SecretView {
+        name: secret.name.to_string(),
+        entries: secret.entries.into_iter().map(entry).collect(),
+        usages,
+    }
+}
+
+/// One sentence for each revoked secret version that is pinned by the release that `rollout` leads
+/// to.
+pub fn replaced_secrets<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+) -> Result<Vec<String>, TablesError> {
+    let release = match &rollout.stable {
+        Some(stable) if rollout.rollback_reason.is_some() => stable,
+        _ => &rollout.release,
+    };
+    let sentence = |Replacement { name, revoked, current }| {
+        format!(
+            "version {revoked} of secret `{name}` is revoked: new instances of {release} get version {current}"
+        )
+    };
+    Ok(replacements(tables, release, &rollout.environment)?.into_iter().map(sentence).collect())
+}
