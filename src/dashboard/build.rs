@@ -50,8 +50,8 @@ fn build() -> io::Result<()> {
         copy(Path::new(input), &out, &mut copied)?;
     }
 
-    let (lock, installed) =
-        (fs::read(out.join(LOCK_FILE))?, ui.join("node_modules/.installed-lock.json"));
+    let lock = fs::read(out.join(LOCK_FILE))?;
+    let installed = ui.join("node_modules/.installed-lock.json");
     if fs::read(&installed).ok().as_ref() != Some(&lock) {
         run(Command::new("npm")
             .args(["ci", "--ignore-scripts", "--omit=dev", "--prefer-offline"])

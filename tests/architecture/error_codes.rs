@@ -234,7 +234,7 @@ impl<'ast> Visit<'ast> for Finder {
             .fields
             .iter()
             .find(|field| matches!(&field.member, syn::Member::Named(name) if *name == "code"));
-        if let Some(code) = code.filter(|_| is_holder) {
+        if is_holder && let Some(code) = code {
             self.add(&code.expr);
         }
         visit::visit_expr_struct(self, value);

@@ -41,7 +41,7 @@ const FILE_ENDS: &[&str] = &[
 ];
 
 /// The modules of the model that define the kinds.
-const EXEMPT: &[&str] = &["event", "event_kind"];
+const EXEMPT: &[&str] = &["event"];
 
 pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();

@@ -1,6 +1,7 @@
 //! Refuses two ways to save a line at the reader's cost, in tests too: a `let` that binds several
 //! values as one tuple, and a `filter` that stands in for an `if`.
 
+use proc_macro2::{TokenStream, TokenTree};
 use syn::{Expr, Pat, visit::Visit};
 
 use crate::{
@@ -21,7 +22,24 @@ struct Finder<'a> {
     violations: &'a mut Vec<Violation>,
 }
 
+impl Finder<'_> {
+    /// Visits the parts of a macro call that parse as blocks, such as the tests in `proptest!`.
+    fn visit_blocks(&mut self, tokens: TokenStream) {
+        for token in tokens {
+            let TokenTree::Group(group) = &token else { continue };
+            match syn::parse2::<syn::Block>(token.clone().into()) {
+                Ok(block) => self.visit_block(&block),
+                Err(_) => self.visit_blocks(group.stream()),
+            }
+        }
+    }
+}
+
 impl<'ast> Visit<'ast> for Finder<'_> {
+    fn visit_macro(&mut self, call: &'ast syn::Macro) {
+        self.visit_blocks(call.tokens.clone());
+    }
+
     fn visit_local(&mut self, local: &'ast syn::Local) {
         if matches!(without_type(&local.pat), Pat::Tuple(_))
             && local.init.as_ref().is_some_and(|init| matches!(*init.expr, Expr::Tuple(_)))
@@ -69,6 +87,7 @@ fn planted_compression_is_caught_and_plain_code_passes() {
             (file, "fn f() { let (a, b) = (1, 2); }", &["let@2"]),
             (file, "#[test]\nfn f() { let (a, b): (u8, u8) = (1, 2); }", &["let@3"]),
             (file, "fn f() { let (Some(a), Some(b)) = (x, y) else { return }; }", &["let@2"]),
+            (file, "proptest! { fn f(x in 0..9) { let (a, b) = (x, 2); } }", &["let@2"]),
             (file, "fn f() { x.filter(|_| is_on).map(g); }", &["filter@2"]),
             (file, "fn f() { x.filter(move |_: &u8| is_on); }", &["filter@2"]),
             (file, "fn f() { let (a, b) = g(); let pair = (a, b); }", &[]),

@@ -172,6 +172,9 @@ impl Workspace {
     fn separate_tests(&mut self) {
         let mut test_modules = BTreeSet::new();
         for source in &self.sources {
+            if source.ast.attrs.iter().any(is_only_for_tests) {
+                test_modules.insert((source.crate_name.clone(), source.module.clone()));
+            }
             collect_test_modules(
                 &source.crate_name,
                 &source.module,
@@ -185,8 +188,7 @@ impl Workspace {
             let below = |depth: usize| {
                 test_modules.contains(&(name.clone(), source.module[..depth].to_vec()))
             };
-            source.is_test |= (1..=source.module.len()).any(below)
-                || source.ast.attrs.iter().any(is_only_for_tests);
+            source.is_test |= (0..=source.module.len()).any(below);
             if source.is_test {
                 source.product.items.clear();
                 source.product.attrs.clear();
@@ -386,4 +388,13 @@ fn file_declared_for_tests_is_a_test_and_no_product() {
     let products: Vec<usize> =
         workspace.sources.iter().map(|source| source.product.items.len()).collect();
     assert_eq!(products, [1, 1, 0, 0, 0, 1]);
+}
+
+#[test]
+fn crate_that_is_compiled_only_for_tests_has_no_product_code() {
+    let workspace = Workspace::planted(&[
+        ("src/model/simulation/src/lib.rs", "#![cfg(test)]\nmod agent;"),
+        ("src/model/simulation/src/agent.rs", "fn f() {}"),
+    ]);
+    assert_eq!(workspace.sources.iter().filter(|source| source.is_test).count(), 2);
 }

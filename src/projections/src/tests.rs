@@ -57,7 +57,13 @@ impl Random {
     }
 
     fn some_of(&mut self, targets: &RoaringBitmap) -> RoaringBitmap {
-        targets.iter().filter(|_| self.below(2) == 0).collect()
+        let mut chosen = RoaringBitmap::new();
+        for target in targets {
+            if self.below(2) == 0 {
+                chosen.insert(target);
+            }
+        }
+        chosen
     }
 }
 

@@ -248,7 +248,8 @@ proptest! {
         let entries = consistent(entries);
         let mut shuffled = entries.clone();
         shuffled.sort_by_key(|(path, _)| Digest::of(&[&swap.to_le_bytes()[..], path].concat()));
-        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let one = tempfile::tempdir().unwrap();
+        let two = tempfile::tempdir().unwrap();
         make(one.path(), &entries, 0o644, 0);
         make(two.path(), &shuffled, 0o600, 1_000_000_000);
         if nix::unistd::geteuid().is_root() {
@@ -260,7 +261,8 @@ proptest! {
     #[test]
     fn what_was_packed_is_unpacked(entries in trees()) {
         let dir = tempfile::tempdir().unwrap();
-        let (tree, copy) = (dir.path().join("tree"), dir.path().join("copy"));
+        let tree = dir.path().join("tree");
+        let copy = dir.path().join("copy");
         fs::create_dir(&tree).unwrap();
         make(&tree, &consistent(entries), 0o644, 0);
         let (bytes, first) = packed(&tree);

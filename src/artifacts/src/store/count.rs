@@ -76,7 +76,8 @@ mod tests {
         /// count.
         #[test]
         fn count_equals_what_is_there_whatever_changes_meanwhile(steps in vec((any::<bool>(), 0..3_u8, 0..3_u8, prop::option::of(1..9_u64)), 0..60)) {
-            let (mut count, mut there) = (Count::default(), BTreeMap::new());
+            let mut count = Count::default();
+            let mut there = BTreeMap::new();
             // The listing of the shard that is being counted.
             let mut listed: Option<Vec<Stored>> = None;
             let list = |there: &BTreeMap<Digest, u64>, shard: u8| -> Vec<Stored> {

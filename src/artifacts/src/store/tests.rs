@@ -451,7 +451,8 @@ proptest! {
         runtime.block_on(async {
             let dir = tempfile::tempdir().unwrap();
             let mut store = unleased(dir.path()).await;
-            let (mut live, mut dead) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
+            let mut live = std::collections::BTreeSet::new();
+            let mut dead = std::collections::BTreeSet::new();
             for (step, number) in steps {
                 let content = vec![number; usize::from(number)];
                 let digest = Digest::of(&content);

@@ -245,7 +245,7 @@ mod tests {
         let quotas = quotas(2, 0);
         let now = Instant::now();
         let admitted = |sender: &Principal, at| {
-            (0..999).filter(|_| quotas.admit(Some(sender), Read, at).is_ok()).count()
+            (0..999).map(|_| quotas.admit(Some(sender), Read, at)).filter(Result::is_ok).count()
         };
         assert_eq!(admitted(&viewer("eve"), now), 20);
         assert_eq!(admitted(&viewer("eve"), now + Duration::from_secs(1)), 2);

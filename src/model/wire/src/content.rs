@@ -254,8 +254,10 @@ mod tests {
 
         #[test]
         fn one_repair_is_enough_and_makes_no_surplus(placement in placements(), digest in any::<[u8; 32]>(), held in vec(0..7_u64, 1..3)) {
-            let (digest, mut holders) = (Digest(digest), BTreeSet::from_iter(held));
-            let (missing, repairs) = (placement.missing(&holders), placement.repairs(digest, &holders));
+            let digest = Digest(digest);
+            let mut holders = BTreeSet::from_iter(held);
+            let missing = placement.missing(&holders);
+            let repairs = placement.repairs(digest, &holders);
             holders.extend(&repairs);
             prop_assert_eq!(placement.missing(&holders) + repairs.len(), missing);
             prop_assert!(placement.repairs(digest, &holders).is_empty());
@@ -264,7 +266,8 @@ mod tests {
 
         #[test]
         fn three_copies_stay_whatever_each_holder_believes(views in vec(placements(), 7), digest in any::<[u8; 32]>(), held in vec(0..7_u64, 1..12)) {
-            let (digest, holders) = (Digest(digest), BTreeSet::from_iter(held));
+            let digest = Digest(digest);
+            let holders = BTreeSet::from_iter(held);
             let kept = holders.iter().filter(|server| !views[**server as usize].is_surplus(digest, &holders, **server));
             prop_assert!(kept.count() >= holders.len().min(COPIES));
             let agreed = holders.iter().filter(|server| !voters(7).is_surplus(digest, &holders, **server));

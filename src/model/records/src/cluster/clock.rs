@@ -309,7 +309,10 @@ mod tests {
         fn clock_never_runs_backwards_nor_jumps(
             steps in prop::collection::vec((0u64..60_000, prop::sample::select(vec![0i64, 0, 0, 3_000, -3_000, 1, -1]), 0u64..20), 1..200)
         ) {
-            let (mut clock, mut elapsed, mut offset, mut run) = (running(1), 1000, 0i64, 1);
+            let mut clock = running(1);
+            let mut elapsed = 1000;
+            let mut offset = 0i64;
+            let mut run = 1;
             for (passed, jump, restart) in steps {
                 elapsed += passed;
                 // A jump of 1 or -1 means a year. The process also changes now and then.

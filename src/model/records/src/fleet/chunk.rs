@@ -354,7 +354,8 @@ mod tests {
 
         #[test]
         fn changed_set_equals_the_bitmap_that_changed(steps in vec((targets(), targets()), 1..5)) {
-            let (mut tables, mut expected) = (MemoryTables::new(), RoaringBitmap::new());
+            let mut tables = MemoryTables::new();
+            let mut expected = RoaringBitmap::new();
             for (added, removed) in steps {
                 let before = expected.clone();
                 expected = &(&expected | &added) - &removed;

@@ -95,9 +95,11 @@ mod tests {
     proptest! {
         #[test]
         fn chunk_values_equal_a_map_by_target(steps in vec((vec(0..1024_u32, 0..6), prop::option::of(0..4_u16)), 0..20)) {
-            let (mut values, mut expected) = (ChunkValues::default(), BTreeMap::new());
+            let mut values = ChunkValues::default();
+            let mut expected = BTreeMap::new();
             for (targets, value) in steps {
-                let (values_before, before) = (values.clone(), expected.clone());
+                let values_before = values.clone();
+                let before = expected.clone();
                 values.set(TargetChunk::of(&targets.iter().copied().collect(), 0), value);
                 for target in targets {
                     match value {

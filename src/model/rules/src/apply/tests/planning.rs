@@ -340,7 +340,8 @@ proptest! {
         purpose in prop_oneof![Just(Purpose::Deploy), Just(Purpose::Rollback)],
     ) {
         let (mut world, _) = selected(8);
-        let (file, first) = (guarded(), world.deployed(1, &guarded()));
+        let file = guarded();
+        let first = world.deployed(1, &guarded());
         let second = world.release(2, &file);
         let mut id = start(&mut world, &second, Purpose::Deploy, None);
         if purpose == Purpose::Rollback {
@@ -351,7 +352,8 @@ proptest! {
         let plan = world.plan(id);
         let mut only_joined = true;
         for (number, (change, target)) in changes.into_iter().enumerate() {
-            let (info, web) = (labeled(target, "web"), name(&format!("web-{target}")));
+            let info = labeled(target, "web");
+            let web = name(&format!("web-{target}"));
             only_joined &= change > 4;
             world.ok(match change {
                 0 => FleetAction::Cordon { name: web, why: "disk".into() },
@@ -368,7 +370,8 @@ proptest! {
             world.begin(id);
         }
         carry_out(&mut world, id);
-        let (deployment, release) = (world.deployment(), world.rollout(id).head.release);
+        let deployment = world.deployment();
+        let release = world.rollout(id).head.release;
         for target in world.members() {
             let waits = deployment.retained.iter().any(|(_, targets)| targets.contains(target));
             prop_assert!(waits || world.assigned(target).as_ref() == Some(&release), "{} does not follow", target);

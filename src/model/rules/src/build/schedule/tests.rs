@@ -323,7 +323,8 @@ proptest! {
 
     #[test]
     fn large_background_build_starts_although_small_ones_never_stop_coming(lengths in vec(1u64..6, 100)) {
-        let (mut ends, mut lengths) = (vec![2_u64], lengths.into_iter());
+        let mut ends = vec![2_u64];
+        let mut lengths = lengths.into_iter();
         let started = (0..20).find(|&minute| {
             ends.retain(|end| *end > minute);
             let mut input = input(64, &[4], &[vec![("a", "bot/1", 4, minute)], vec![("b", "main", 1, 0); 4]].concat());

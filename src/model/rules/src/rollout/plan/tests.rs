@@ -461,7 +461,8 @@ proptest! {
         let mut turned = input.clone();
         let len = turned.targets.len();
         turned.targets.rotate_left(rotation % len);
-        let (planned, again) = (plan(&input).unwrap(), plan(&turned).unwrap());
+        let planned = plan(&input).unwrap();
+        let again = plan(&turned).unwrap();
         prop_assert_eq!(planned.digest(), again.digest());
         prop_assert_eq!(planned, again);
     }
@@ -495,7 +496,9 @@ proptest! {
         let mut down_before = bitmap(input.targets.iter().filter(|target| !target.serves_healthy).map(|target| target.index));
         let mut unreachable = bitmap(input.targets.iter().filter(|target| !target.connected).map(|target| target.index));
         // `stopped` is the ground truth: the targets that serve nothing because they were changed.
-        let (mut started, mut settled, mut stopped) = (RoaringBitmap::new(), RoaringBitmap::new(), RoaringBitmap::new());
+        let mut started = RoaringBitmap::new();
+        let mut settled = RoaringBitmap::new();
+        let mut stopped = RoaringBitmap::new();
         let mut wave = 0;
         for (kind, choice) in steps {
             let pick = |set: &RoaringBitmap| set.select(choice.checked_rem(set.len() as u32).unwrap_or(0));
