@@ -7,7 +7,7 @@ use crate::{steps, tools};
 
 /// By default the rules are mutated. Their simulation is left out, because it would take longer
 /// than all other tests.
-const DEFAULT_PACKAGE: &str = "--package swell-model --features testing";
+const DEFAULT_PACKAGE: &str = "--package swell-rules --features testing";
 
 /// Turns off backtraces and the shrinking of failing cases, since nobody reads them. Also makes the
 /// generated cases the same for each mutant and in each run.

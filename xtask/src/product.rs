@@ -18,9 +18,8 @@ use crate::steps;
 /// The arguments of cargo for clippy and the tests. The program that they select has planted bugs.
 pub const SELECTION: &str = "--locked --workspace --all-features";
 
-/// [`SELECTION`] without planted bugs. `simulation` adds only tests, but without it the tests would
-/// compile `swell-model` again.
-const SELECTION_FOR_USERS: &str = "--locked --workspace --features swell-model/simulation";
+/// [`SELECTION`] without planted bugs.
+const SELECTION_FOR_USERS: &str = "--locked --workspace";
 
 /// Text that a program contains only if it has planted bugs. It comes from
 /// `src/storage/src/planted_bug.rs`.

@@ -8,11 +8,10 @@ use anyhow::{Context as _, Result, ensure};
 use crate::{Usage, steps};
 
 /// Optimized, with assertions and overflow checks as in tests.
-const TESTS: &str =
-    "test --locked --package swell-model --features simulation --profile simulation --lib";
+const TESTS: &str = "test --locked --package swell-simulation --profile simulation --lib";
 
 /// Selects the test that takes the seed, by a part of its path.
-const FILTER: &str = "simulation::invariants";
+const FILTER: &str = "invariants";
 
 /// What the command line asked for.
 #[derive(Debug, PartialEq)]
@@ -67,7 +66,7 @@ pub fn run(options: &Options) -> Result<()> {
         .count();
     ensure!(
         listed.status.success() && tests > 0,
-        "swell-model has no test with `{FILTER}` in its path: nothing was tried"
+        "swell-simulation has no test with `{FILTER}` in its path: nothing was tried"
     );
 
     let seed = options.seed.unwrap_or_else(|| {

@@ -1,4 +1,4 @@
-//! The actors of a server. They read state, let `model` decide, and propose commands. An actor
+//! The actors of a server. They read state, let `rules` decide, and propose commands. An actor
 //! keeps nothing that it could not read from state again. This crate must not depend on HTTP.
 //!
 //! - `node`, `leader`: the root of the supervision tree, and the part that runs only on the leader

@@ -1,6 +1,6 @@
-//! The resources of the API. The server builds these types from the records in its state, and turns
-//! typed reasons into sentences here. The command line parses the same types, so the server, the
-//! command line and the dashboard cannot disagree. This crate does not depend on HTTP.
+//! The requests and responses of the API, and the sentences for typed reasons. Servers and clients
+//! share these types, so they cannot disagree. This crate knows neither HTTP nor the rules. The
+//! crate `views` builds the responses that need a rule.
 //!
 //! Ids are strings. Times are milliseconds since 1970-01-01T00:00:00Z. The names of durations end
 //! in `_ms`, and those of sizes in `_bytes`. Waves count from 1.

@@ -240,10 +240,10 @@ mod tests {
 
     #[test]
     fn failure_display_shows_code_holder_and_hint() {
-        let problem = json!({ "status": 409, "holder": "rollout/r7", "choices": ["a", "b"] });
         let failure = Failure::new(Exit::Conflict, "held", "production is held")
             .hint("swell abort r7")
-            .problem(problem);
+            .with_field("holder", json!("rollout/r7"))
+            .with_field("choices", json!(["a", "b"]));
         insta::assert_snapshot!(failure, @r"
         error[held]: production is held
           held by: rollout/r7
@@ -256,5 +256,27 @@ mod tests {
             (&json["error"]["exit"], &json["error"]["holder"]),
             (&json!(7), &json!("rollout/r7"))
         );
+    }
+
+    #[test]
+    fn error_of_the_client_maps_to_exit_code_by_kind() {
+        let cases = [
+            (ErrorKind::Invalid, Exit::Usage),
+            (ErrorKind::Conflict, Exit::Conflict),
+            (ErrorKind::NotAllowed, Exit::NotAllowed),
+            (ErrorKind::Unreachable, Exit::Unreachable),
+            (ErrorKind::Failed, Exit::Failed),
+        ];
+        for (kind, exit) in cases {
+            let error = ClientError {
+                kind,
+                code: String::new(),
+                detail: String::new(),
+                hint: None,
+                problem: None,
+                is_server_fault: false,
+            };
+            assert_eq!(Failure::from(error).exit(), exit);
+        }
     }
 }

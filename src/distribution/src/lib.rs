@@ -1,5 +1,5 @@
 //! Delivers artifacts to a target in verified pieces, from its neighbors, a regional cache or the
-//! servers. This crate carries out what `model::distribution` decides. It must not depend on what
+//! servers. This crate carries out what `wire::distribution` decides. It must not depend on what
 //! an artifact contains or how it is used.
 //!
 //! - `distributor`: the agent's interface, which keeps, fetches and removes archives as the plan

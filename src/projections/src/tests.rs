@@ -7,15 +7,16 @@ use roaring::RoaringBitmap;
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
-    build::{AttemptEnd, Build, OpenBuild, Phase},
+    build::{AttemptEnd, Build, BuildAction, OpenBuild, Phase},
     change::{AppliedBatch, Change},
     command::*,
     fleet::{
-        CACHE_LABEL, EnvironmentEdit, PeerInfo, PortRange, Target, TargetInfo,
+        CACHE_LABEL, EnvironmentAction, EnvironmentEdit, FleetAction, PeerInfo, PortRange, Target,
+        TargetInfo,
         observation::{AssignedBy, Observation, Progress, Report, ReportsHash},
     },
-    repository::{CommitId, Ref, RefUpdate, Repository},
-    rollout::{OpenRollout, Purpose, Rollout, RolloutState, Verdict},
+    repository::{CommitId, Ref, RefUpdate, Repository, RepositoryAction},
+    rollout::{OpenRollout, Purpose, Rollout, RolloutAction, RolloutState, Verdict},
     tables::{MemoryTables, ReadTables, SCAN_RECORDS_MAX, Scan, Table, Tables, key},
 };
 use swell_rules::{

@@ -1,5 +1,5 @@
 //! Asks the servers for their health, and answers such requests. A survey needs no leader.
-//! `model::server` evaluates the results.
+//! `rules::server` evaluates the results.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,6 +1,6 @@
 //! Brings a server from the state of version 0.1.0 to the converted state, before it serves. One
 //! server converts, and the others receive its snapshot (docs/adr/0051-the-upgrade-from-0-1-0.md).
-//! `model::upgrade` chooses that server, and knows what the conversion changes.
+//! `rules::upgrade` chooses that server, and knows what the conversion changes.
 
 use std::{
     collections::BTreeMap,

@@ -162,7 +162,7 @@ impl Attempts {
         self.holds().remove(&key);
     }
 
-    async fn hold(&self, key: AttemptKey) -> Hold {
+    pub(super) async fn hold(&self, key: AttemptKey) -> Hold {
         let lock = self.holds().entry(key).or_default().clone();
         Arc::new(lock.lock_owned().await)
     }

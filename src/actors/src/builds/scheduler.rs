@@ -1,4 +1,4 @@
-//! The scheduler: assigns queued builds to runners as `model::build::schedule` decides, as many at
+//! The scheduler: assigns queued builds to runners as `rules::build::schedule` decides, as many at
 //! once as possible.
 
 use std::{

@@ -1,4 +1,4 @@
-//! Orders and renews the certificates of hosts, one at a time. `model::certificate` decides when.
+//! Orders and renews the certificates of hosts, one at a time. `records::certificate` decides when.
 
 use std::time::Duration;
 

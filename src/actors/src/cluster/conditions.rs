@@ -1,4 +1,4 @@
-//! Observes what is not in the state, and records the conditions that last. `model::condition`
+//! Observes what is not in the state, and records the conditions that last. `rules::condition`
 //! makes every decision.
 
 use std::{

@@ -25,7 +25,7 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 
-/// Takes the steps that `model::server::decide` returns.
+/// Takes the steps that `rules::server::decide` returns.
 pub(crate) struct MembershipReconciler;
 
 impl Reconciler for MembershipReconciler {

@@ -1,5 +1,5 @@
 //! Moves old records and events from state and the event log into the archive, and merges the
-//! archive's segments. `model::archive::decide` decides what is due, and how much to move at once.
+//! archive's segments. `rules::archive::decide` decides what is due, and how much to move at once.
 //!
 //! Each step writes an object to the content store, and then proposes the command that refers to
 //! it. A crash in between leaves an unreferenced object, which the content sweep deletes. Repeating

@@ -1,5 +1,5 @@
 //! The actor of one pipeline. It considers each push to the pipeline's repository, proposes the
-//! next steps for stragglers, and stops warm releases. `model::pipeline::push` decides which pushes
+//! next steps for stragglers, and stops warm releases. `rules::push` decides which pushes
 //! are built.
 
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Attaches the deployments of a restored cluster whose targets run what the state says.
-//! `model::restore` decides which those are.
+//! `rules::detachment` decides which those are.
 
 use std::time::{Duration, Instant};
 

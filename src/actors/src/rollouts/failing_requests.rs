@@ -1,5 +1,5 @@
 //! Records which deployments fail their users' requests, based on the last minute at every gateway.
-//! `model::failing_requests::failing_change` makes the decision.
+//! `rules::failing_requests::failing_change` makes the decision.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,5 +1,5 @@
 //! Maintains instances between rollouts: it moves the instances of lost targets, and has unhealthy
-//! instances replaced. `model::placement` and `model::rollout::healing` make the
+//! instances replaced. `rules::placement` and `rules::rollout::healing` make the
 //! decisions.
 
 use std::{

@@ -1,4 +1,4 @@
-//! The actor of one rollout. It asks `model::rollout::decide` for the next step, proposes that
+//! The actor of one rollout. It asks `rules::rollout::decide` for the next step, proposes that
 //! step, and measures how long the current gate has been watched. It sleeps until a change affects
 //! the rollout, a deadline passes, or its checks must be read again.
 

@@ -1,6 +1,6 @@
 //! Tracks one pipeline's stragglers, which are targets that missed a rollout, and its targets that
 //! must restart. This module measures how long they have waited, and returns their next steps.
-//! `model::rollout::stragglers` and `model::rollout::restart_steps` decide how many may change at
+//! `rules::rollout::stragglers` and `rules::rollout::restart_steps` decide how many may change at
 //! once.
 
 use std::collections::BTreeMap;

@@ -126,7 +126,6 @@ pub async fn remove(context: &Context, kind: Kind, args: RemoveArgs) -> Result<E
 /// One change of one resource.
 pub struct Change<'a> {
     kind: Kind,
-    name: &'a str,
     /// The verb in the imperative, such as `rename`.
     verb: &'static str,
     /// The words that follow the verb in sentences.
@@ -147,15 +146,7 @@ impl<'a> Change<'a> {
         request: Request<ImpactView>,
     ) -> Self {
         let awaited = kind.leftovers().map(|kind| (kind, name));
-        Self {
-            kind,
-            name,
-            verb,
-            object: format!("{} {name}", kind.noun()),
-            request,
-            awaited,
-            next: None,
-        }
+        Self { kind, verb, object: format!("{} {name}", kind.noun()), request, awaited, next: None }
     }
 
     /// Changes the settings of a resource.

@@ -221,9 +221,9 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
             () = context.interrupt.pressed() => break,
         };
         match read {
-            Ok(Next::End(exit)) => return Ok(exit),
-            Ok(Next::NextAttempt) => continue,
-            Ok(Next::SameAttempt) => away_since = None,
+            Ok(Step::End(exit)) => return Ok(exit),
+            Ok(Step::NextAttempt) => continue,
+            Ok(Step::SameAttempt) => away_since = None,
             Err(failure) if failure.exit() == Exit::Unreachable => {
                 let since = *away_since.get_or_insert_with(|| {
                     context.output.progress("lost the server, reconnecting");
@@ -253,7 +253,7 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
 }
 
 /// How following continues after the stream of an attempt's log has ended.
-enum Next {
+enum Step {
     SameAttempt,
     NextAttempt,
     End(Exit),
@@ -265,7 +265,7 @@ async fn follow_attempt(
     args: &LogsArgs,
     reader: &mut Reader<'_>,
     attempt: &mut Option<u32>,
-) -> Result<Next> {
+) -> Result<Step> {
     // Fetch the build's state before reading the log, so that output written after this state is
     // read in the next round.
     let Answer { view: build, value } = client.send_once(api::get_build(&args.id)).await?;
@@ -289,12 +289,12 @@ async fn follow_attempt(
         *attempt = Some(number + 1);
         reader.start = 0;
         reader.tail = None;
-        return Ok(Next::NextAttempt);
+        return Ok(Step::NextAttempt);
     }
     if is_over {
-        return over(reader.context, &build.into(), &value).map(Next::End);
+        return over(reader.context, &build.into(), &value).map(Step::End);
     }
-    Ok(Next::SameAttempt)
+    Ok(Step::SameAttempt)
 }
 
 fn over(context: &Context, resource: &FollowedResource, value: &Value) -> Result<Exit> {

@@ -1,5 +1,5 @@
 //! The gateway's routing table, indexed for fast lookups and swapped atomically.
-//! `swell_model::routing::update` has the rules for which table may replace which.
+//! `wire::routing::update` has the rules for which table may replace which.
 
 use std::{
     collections::{BTreeSet, HashMap},

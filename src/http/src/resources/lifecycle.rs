@@ -19,7 +19,7 @@ use swell_api::{
     fleet::{
         lifecycle::{DryRun, ImpactView, LeftoverKind, LeftoversView, Rename},
         requests::{DrainTarget, EditEnvironment, Undeploy},
-        targets::{NAMED_MAX, TargetSet},
+        targets::NAMED_MAX,
     },
     pipeline::{EditPipeline, EditRepository},
 };
@@ -80,7 +80,7 @@ impl Change {
         let principal = caller.0.clone();
         let if_revision = guards.if_revision;
         let impact = app.read_latest(move |view| {
-            let mut all = placement::effects(view, &tried, &principal)?;
+            let mut all = apply::effects(view, &tried, &principal)?;
             all.extend(consequences(view, &tried)?);
             all.sort_by_key(|consequence| !consequence.is_destructive());
             let impact = ImpactView::new(is_dry_run, &all);

@@ -9,7 +9,6 @@ use crate::{app::App, input::Params, problem::Problem, reads::page};
 use swell_api::{
     build::BuildView,
     cluster::overview::{OverviewPipelineView, OverviewQuery, OverviewView},
-    fleet::{DeploymentView, EnvironmentView},
     rollout::RolloutView,
 };
 use swell_raft::View;

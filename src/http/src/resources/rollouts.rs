@@ -50,7 +50,7 @@ use swell_values::{
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     subject::Subject,
 };
-use swell_views::rollout::full_rollout;
+use swell_views::rollout::{add_deployment, full_rollout};
 use swell_wire::routing::traffic::TrialKey;
 
 /// Lists rollouts, newest first, without their waves and failures. The list includes archived
@@ -100,7 +100,8 @@ pub async fn list(
 /// The view of a rollout in a list.
 pub fn listed(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutView, Problem> {
     let mut item = RolloutView::brief(rollout, waits.of_listed_rollout(view, rollout)?);
-    item.add_deployment(
+    add_deployment(
+        &mut item,
         view,
         rollout,
         view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?.as_ref(),

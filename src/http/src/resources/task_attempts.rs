@@ -23,7 +23,7 @@ use swell_rules::{detachment::is_earlier_task, secret::access, task::spec::task_
 use swell_values::{ids::TaskId, subject::Subject};
 use swell_wire::{
     interfaces::{Proposal, Proposer as _},
-    task::messages::{AssignedTask, OUTPUT_BYTES_MAX, TaskReport, TaskSpec},
+    task::messages::{AssignedTask, OUTPUT_BYTES_MAX, TaskReport},
 };
 
 /// Maximum size of a report. MessagePack needs up to two bytes for each byte of output.

@@ -1,4 +1,4 @@
-//! The section `[deploy.NAME]`, which configures rollouts to an environment. `model::rollout::plan`
+//! The section `[deploy.NAME]`, which configures rollouts to an environment. `rules::rollout::plan`
 //! applies these settings to targets.
 
 use schemars::JsonSchema;

@@ -554,10 +554,9 @@ fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_applied() {
 
     let used = &names(&gateway.table, "a") | &names(&gateway.table, "b");
     let mut tables = MemoryTables::new();
-    let mut index = 101;
     let mut sent = 0;
-    for target in 0..400 {
-        index += 1;
+    for target in 0..400_u32 {
+        let index = 102 + u64::from(target);
         let mut recording = RecordingTables::new(&mut tables);
         templates.write(&mut recording, &Operation::Observe { target, instances: Vec::new() });
         routes

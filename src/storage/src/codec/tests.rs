@@ -186,7 +186,7 @@ fn former_values_are_read_and_written_the_same() {
     assert_eq!(seen, BTreeSet::from(Table::ALL), "each table has its golden bytes");
 }
 
-/// Remove a line only if a step of `swell_model::upgrade` rewrites all records of its table.
+/// Remove a line only if a step of `rules::upgrade` rewrites all records of its table.
 #[test]
 fn values_of_the_first_version_are_read() {
     for line in include_str!("golden-0.1.0.txt").lines() {

@@ -5,7 +5,6 @@ use swell_api::rollout::{Counts, RolloutView};
 use swell_records::{
     fleet::observation::Progress,
     rollout::{Purpose, Rollout, RolloutAction, RolloutState, Verdict, WaveStatus},
-    tables::ReadTables,
 };
 use swell_rules::testing::{FILE, World};
 

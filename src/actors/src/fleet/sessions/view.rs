@@ -99,9 +99,7 @@ impl FleetView {
                     // Drop the old projections on a blocking thread, because that takes long for a
                     // large fleet.
                     tokio::task::spawn_blocking(move || drop(former));
-                    for outbox in sessions {
-                        outbox.desired_changed();
-                    }
+                    sessions.for_each(|outbox| outbox.desired_changed());
                     index
                 }
                 FeedItem::Applied(batch) => {

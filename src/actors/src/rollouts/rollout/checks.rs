@@ -1,5 +1,5 @@
 //! Takes the readings for the checks of a rollout's current step: the gateways' measurements, and
-//! the results of HTTP and Prometheus gates. `model::rollout::checks` interprets them.
+//! the results of HTTP and Prometheus gates. `rules::rollout::checks` interprets them.
 
 use std::{sync::Arc, time::Duration};
 

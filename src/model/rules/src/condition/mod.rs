@@ -4,12 +4,11 @@
 //! Any server finds most conditions in its state, at once. The leader adds those that only it can
 //! observe, and records each condition that lasts. Recording appends the events that notify.
 //!
-//! - `kind`: the kinds, and how long each must last
-//! - `finding`: a condition with its typed cause, which `swell_api::condition` puts into words
+//! - `finding`: a condition with its typed cause, which `swell_views::condition` puts into words
 //! - `of_deployments`, `of_cluster`: the rules that find conditions
 //! - `notices`: failed builds and rollouts, which are listed but not recorded
 //! - `tracker`: decides when a condition is recorded, and when it has ended
-//! - `state`, `apply`: the records and their events
+//! - `apply`: records conditions, and appends their events
 
 pub(crate) mod apply;
 mod finding;

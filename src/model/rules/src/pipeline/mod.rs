@@ -1,4 +1,4 @@
-//! Pipelines: registered repositories, and the effect of a push on them.
+//! Pipelines: their settings, their removal, and the files that affect them.
 
 pub mod access_apply;
 pub mod affected;

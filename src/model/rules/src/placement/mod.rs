@@ -1,11 +1,10 @@
 //! The placement of a deployment: on which targets each service runs, and how many times on each.
 //! Desired states, health, rollouts, drains, tasks, logs and secrets all read this one placement.
 //!
-//! - `counts`, `binding`, `state`: what is stored
 //! - `pool`, `reported`, `assigned`: what the rules read
 //! - `decide`, with `spread` and `bind`: where instances should run
 //! - `update`, `apply`, `moves`: the commands that change a placement
-//! - `outage`, `effects`, `preview`: what a change would do to running services
+//! - `outage`, `preview`: what a change would do to running services
 //! - `rollouts`, `restored`: what rollouts and restores ask of a placement
 
 pub(crate) mod apply;

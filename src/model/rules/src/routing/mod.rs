@@ -1,5 +1,4 @@
-//! Routes of gateways: the table, its updates, the messages that carry them, and what gateways
-//! measure.
+//! Which routes follow from the state, and whether a gateway serves them.
 
 pub(crate) mod coverage;
 #[cfg(any(test, feature = "testing"))]

@@ -1,12 +1,10 @@
 //! Tasks: commands of a release that run once, on one target. Migrations, smoke tests, command
-//! gates, scheduled jobs and `swell run` are all a [`TaskRun`].
+//! gates, scheduled jobs and `swell run` are all a `TaskRun`.
 //!
-//! - `state`, `end`, `record`: the records of runs, and how a run ends
-//! - `action`, `rejection`, `apply`: how runs change. A run is committed as started before its
-//!   process starts (invariant 13)
+//! - `apply`: how runs change. A run is committed as started before its process starts
+//!   (invariant 13)
 //! - `decide`: which target gets a run, and when its outcome counts as unknown
 //! - `lifecycle`: how rollouts, undeploys and removals affect runs
-//! - `messages`: the messages between servers and agents about a run
 
 pub(crate) mod apply;
 pub mod decide;

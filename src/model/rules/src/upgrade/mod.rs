@@ -8,8 +8,8 @@
 //!   be repeatable.
 //! - A step accepts every state that 0.1.0 could reach, with open rollouts and unfinished cleanups.
 //! - A step that needs a record's former shape or key declares a private
-//!   [`Record`](crate::tables::Record) for the same table. Writing the current type drops the
-//!   former fields, so the step must come before all other steps that write this table.
+//!   [`Record`](swell_records::tables::Record) for the same table. Writing the current type drops
+//!   the former fields, so the step must come before all other steps that write this table.
 
 mod data_in_place;
 mod deployment_keys;
