@@ -120,6 +120,7 @@ fn idle_trial(service: &ServiceKey, route: &ServiceRoute) -> Option<TrialReport>
         region: None,
         watched: Default::default(),
         is_fuse_blown: false,
+        assets: Default::default(),
         report: Default::default(),
     })
 }

@@ -15,6 +15,7 @@ use hyper::HeaderMap;
 use tokio::sync::watch;
 
 use swell_analysis::Weight;
+use swell_pipeline_file::ProxySettings;
 use swell_values::{ids::ReleaseId, service::ServiceKey};
 use swell_wire::{
     desired::StateVersion,
@@ -50,6 +51,8 @@ const FORGET_EVERY: u64 = 60;
 #[derive(Debug)]
 pub struct LiveService {
     pub key: ServiceKey,
+    /// The service's `proxy` section of the pipeline file.
+    pub proxy: ProxySettings,
     /// Instances that take new requests.
     pub pools: Pools,
     /// The new release of its split, and that release's weight at this gateway.
@@ -355,6 +358,7 @@ impl TableHandle {
         let earlier_trial = before.and_then(|before| before.trial.as_deref());
         Arc::new(LiveService {
             key: key.clone(),
+            proxy: route.proxy.clone(),
             pools: self.pools(key, route, endpoints),
             weight: split.map(|split| (split.new.clone(), split.at_gateway(region).shares.weight)),
             trial: split

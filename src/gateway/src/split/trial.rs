@@ -191,6 +191,7 @@ impl LiveTrial {
                 bake.map_or(0, |bake| (bake.began.elapsed().as_millis() as u64).max(1)),
             ),
             is_fuse_blown: self.is_fuse_blown(),
+            assets: Default::default(),
             report: bake.map(|bake| lock(&bake.recorder).report()).unwrap_or_default(),
         }
     }

@@ -85,7 +85,12 @@ fn on(target: &str, address: SocketAddr) -> Instance {
 
 fn routes(index: u64, split: &Split, old: Vec<Instance>, new: Vec<Instance>) -> RouteTable {
     let releases = BTreeMap::from([(split.old.clone(), old), (split.new.clone(), new)]);
-    let route = ServiceRoute { version: index, releases, split: Some(Arc::new(split.clone())) };
+    let route = ServiceRoute {
+        version: index,
+        releases,
+        split: Some(Arc::new(split.clone())),
+        ..ServiceRoute::default()
+    };
     table(index, vec![(SERVICE.parse().unwrap(), Arc::new(route))])
 }
 
@@ -590,6 +595,7 @@ async fn servers_hear_of_every_trial_of_a_blown_fuse_and_of_recent_traffic() {
         region: None,
         watched: Millis(0),
         is_fuse_blown: false,
+        assets: Default::default(),
         report: Default::default(),
     };
     assert_eq!(session.next().await, GatewayToServer::Trials(vec![quiet]));

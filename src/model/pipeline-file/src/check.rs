@@ -101,6 +101,12 @@ impl Checker<'_> {
             );
         }
 
+        if !service.proxy.is_default() && service.traffic_port().is_none() {
+            let message = format!("`{path}.proxy` has no effect without a port for requests");
+            let help = Some("add `ports = { http = \"auto\" }` to the service".to_owned());
+            self.add(&format!("{path}.proxy"), "contradiction", message, help);
+        }
+
         let has_port = |port: &str| service.ports.keys().any(|name| name.as_str() == port);
         self.texts(path, &service.command, &service.env, &has_port);
         self.words(&format!("{path}.health.command"), &service.health.command, &has_port);

@@ -152,6 +152,7 @@ impl PipelineFile {
             command: task.command.clone(),
             ports: BTreeMap::new(),
             health: Default::default(),
+            proxy: Default::default(),
             instances: None,
             ..service
         }

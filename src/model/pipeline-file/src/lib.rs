@@ -18,6 +18,7 @@ mod health;
 mod interpolate;
 mod parse;
 pub mod paths;
+mod proxy;
 mod quantities;
 mod read;
 mod schema;
@@ -39,6 +40,7 @@ pub use self::{
     health::{Health, Probe},
     interpolate::{InterpolationError, Variable, expand, variables},
     paths::PathFilter,
+    proxy::{AssetGlobs, ProxySettings},
     quantities::Thousandths,
     schema::json_schema,
     service::{INSTANCES_MAX, Limits, Port, SecretUse, Service, Signal, Start, Stop},

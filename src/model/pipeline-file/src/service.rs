@@ -15,7 +15,7 @@ use swell_values::{
 };
 
 use crate::{
-    Health, Probe, Thousandths,
+    Health, Probe, ProxySettings, Thousandths,
     build::{SECRETS_MAX, VariableName, read_env, read_secret_name},
     command::read_command,
     quantities::exact_size_if_any,
@@ -86,6 +86,9 @@ pub struct Service {
     pub health: Health,
     /// Settings for stopping an instance.
     pub stop: Stop,
+    /// How gateways treat the service's requests.
+    #[serde(skip_serializing_if = "ProxySettings::is_default")]
+    pub proxy: ProxySettings,
 }
 
 impl Default for Service {
@@ -105,6 +108,7 @@ impl Default for Service {
             limits: Limits::default(),
             health: Health::default(),
             stop: Stop::default(),
+            proxy: ProxySettings::default(),
         }
     }
 }
@@ -179,6 +183,7 @@ impl Service {
             health: section.or("health", Health::default(), Health::read),
             stop: section
                 .or("stop", Stop { drain, ..Stop::default() }, |value| Stop::read(value, drain)),
+            proxy: section.or("proxy", ProxySettings::default(), ProxySettings::read),
             image: image.filter(|name| name.as_str() != "host"),
             pinned: None,
             select: select

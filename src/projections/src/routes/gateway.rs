@@ -39,6 +39,14 @@ pub const INSTANCES_MAX: usize = 200;
 /// enough. They take over if its zone fails.
 const OTHER_ZONES_MAX: usize = 50;
 
+/// Number of instances up to which a service with affinity is sent whole. Gateways agree on a
+/// user's instance only if they choose among the same ones.
+const AFFINITY_INSTANCES_MAX: usize = 4000;
+
+/// The first protocol version whose gateways know [`ServiceRoute::proxy`]. An older gateway would
+/// drop the field, and then refuse the routes for their hash.
+const PROXY_SETTINGS_SINCE: u16 = 12;
+
 /// The next action for a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
@@ -55,6 +63,7 @@ pub enum Step {
 pub struct GatewayRoutes {
     serves: ServedServices,
     subset: Subset,
+    knows_proxy_settings: bool,
     /// The gateway's own routes to detached deployments.
     inherited: HeldRoutes,
     /// State version and hash of the table that the gateway claims to have. `None` once that table
@@ -82,6 +91,7 @@ impl GatewayRoutes {
         Self {
             serves: hello.serves.clone(),
             subset: Subset::new(hello),
+            knows_proxy_settings: hello.version >= PROXY_SETTINGS_SINCE,
             inherited: HeldRoutes::new(),
             claimed: Some((hello.state_version, hello.hash)),
             services: BTreeMap::new(),
@@ -102,7 +112,13 @@ impl GatewayRoutes {
 
     /// The route that this gateway should have to `service`.
     fn route(&self, routes: &Routes, service: &ServiceKey) -> Option<ServiceRoute> {
-        let reported = self.subset.route(routes, service);
+        let mut reported = self.subset.route(routes, service);
+        if !self.knows_proxy_settings
+            && let Some(route) = &mut reported
+        {
+            route.proxy = Default::default();
+        }
+
         match self.inherited.get(service) {
             Some(inherited) if routes.detachment(service).is_some() => {
                 Some(inherited::complete(routes, service, reported.unwrap_or_default(), inherited))
@@ -308,7 +324,8 @@ impl Subset {
     }
 
     fn route(&self, routes: &Routes, service: &ServiceKey) -> Option<ServiceRoute> {
-        routes.route(service, |instances, split| match split {
+        routes.route(service, |instances, route| match &route.split {
+            _ if route.proxy.affinity && instances.len() <= AFFINITY_INSTANCES_MAX => {}
             Some(split) if instances.len() > INSTANCES_MAX => {
                 self.choose_for_each_arm(instances, split)
             }

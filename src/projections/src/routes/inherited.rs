@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use swell_pipeline_file::ProxySettings;
 use swell_records::rollout::Split;
 use swell_values::{ids::ReleaseId, service::ServiceKey};
 use swell_wire::routing::table::{Instance, InstanceState, ServiceRoute};
@@ -24,6 +25,13 @@ pub(super) fn complete(
     route.split = if is_deploying { None } else { inherited.split.clone() };
     let idle =
         if is_deploying { inherited.split.as_deref().and_then(Split::idle_release) } else { None };
+
+    // The restored state may lack the running release, and with it the settings.
+    route.proxy = if is_deploying {
+        ProxySettings::shared_by([&inherited.proxy, &route.proxy])
+    } else {
+        inherited.proxy.clone()
+    };
 
     for (release, instances) in
         inherited.releases.iter().filter(|(release, _)| Some(*release) != idle)

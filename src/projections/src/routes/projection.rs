@@ -11,6 +11,7 @@ use std::{
 
 use roaring::RoaringBitmap;
 
+use swell_pipeline_file::ProxySettings;
 use swell_records::{restore::Detachment, rollout::Split};
 use swell_values::{
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
@@ -40,10 +41,11 @@ pub struct Routes {
     /// service.
     targets: Vec<Option<TargetAddress>>,
     lost: RoaringBitmap,
-    /// The traffic port of each service by release, or `None` for a service that takes no traffic.
+    /// The services of each release.
+    ///
     /// This has only releases that were in use since the projection was built, because state keeps
     /// a month's worth of releases.
-    releases: BTreeMap<ReleaseId, TrafficPorts>,
+    releases: BTreeMap<ReleaseId, KnownServices>,
     rollouts: BTreeMap<RolloutId, KnownRollout>,
     deployments: BTreeMap<PipelineName, BTreeMap<EnvironmentName, Deployed>>,
     instances: BTreeMap<PipelineName, BTreeMap<EnvironmentName, DeploymentInstances>>,
@@ -69,7 +71,15 @@ pub(super) enum Whereabouts {
     Settled,
 }
 
-type TrafficPorts = BTreeMap<ServiceName, Option<PortName>>;
+type KnownServices = BTreeMap<ServiceName, KnownService>;
+
+/// What routes need from a service's section of the pipeline file.
+#[derive(Debug)]
+struct KnownService {
+    /// `None` for a service that takes no traffic.
+    traffic_port: Option<PortName>,
+    proxy: ProxySettings,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct TargetAddress {
@@ -158,12 +168,12 @@ impl Routes {
     }
 
     /// Returns the route of a service with the instances that `choose` keeps, or `None` if the
-    /// service is not routed. `choose` receives the service's split and its instances, sorted by
-    /// release and target, and must preserve that order.
+    /// service is not routed. `choose` receives the instances, sorted by release and target, and
+    /// must preserve that order. It also receives the route, which has no instances yet.
     pub fn route(
         &self,
         service: &ServiceKey,
-        choose: impl Fn(&mut Vec<Candidate<'_>>, Option<&Split>),
+        choose: impl Fn(&mut Vec<Candidate<'_>>, &ServiceRoute),
     ) -> Option<ServiceRoute> {
         let version = *self.versions.get(service)?;
         let deployed = self
@@ -173,7 +183,7 @@ impl Routes {
         let split = deployed
             .and_then(|deployed| deployed.split.clone())
             .filter(|split| split.services.contains(&service.service));
-        let mut route = ServiceRoute { version, releases: BTreeMap::new(), split: split.clone() };
+        let mut route = ServiceRoute { version, split: split.clone(), ..ServiceRoute::default() };
         let Some(members) = self.members.get(&service.environment) else { return Some(route) };
         let Some(instances) = self.instances_in(&service.pipeline, &service.environment) else {
             return Some(route);
@@ -181,8 +191,7 @@ impl Routes {
 
         let mut list = Vec::new();
         for (release, by_target) in instances.of(&service.service, members) {
-            let port =
-                self.releases.get(release).and_then(|ports| ports.get(&service.service)?.as_ref());
+            let port = self.known(release, service).and_then(|known| known.traffic_port.as_ref());
             let port = port.or_else(|| {
                 self.detachment(service)?.services.get(&service.service)?.traffic_port.as_ref()
             });
@@ -218,7 +227,8 @@ impl Routes {
             }
         }
 
-        choose(&mut list, split.as_deref());
+        route.proxy = self.proxy_settings(service, &list, split.as_deref());
+        choose(&mut list, &route);
         for of_release in list.chunk_by(|one, next| one.release == next.release) {
             route.releases.insert(
                 of_release[0].release.clone(),
@@ -226,6 +236,29 @@ impl Routes {
             );
         }
         Some(route)
+    }
+
+    fn known(&self, release: &ReleaseId, service: &ServiceKey) -> Option<&KnownService> {
+        self.releases.get(release)?.get(&service.service)
+    }
+
+    /// The settings of the releases that serve users. `instances` are sorted by release.
+    fn proxy_settings(
+        &self,
+        service: &ServiceKey,
+        instances: &[Candidate<'_>],
+        split: Option<&Split>,
+    ) -> ProxySettings {
+        let idle = split.and_then(Split::idle_release);
+        let mut settings = Vec::new();
+        for of_release in instances.chunk_by(|one, next| one.release == next.release) {
+            let release = of_release[0].release;
+            let is_serving = of_release.iter().any(|one| one.state == InstanceState::Serving);
+            if is_serving && Some(release) != idle {
+                settings.extend(self.known(release, service).map(|known| &known.proxy));
+            }
+        }
+        ProxySettings::shared_by(settings)
     }
 
     /// The whole table.

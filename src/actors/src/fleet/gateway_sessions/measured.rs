@@ -156,6 +156,7 @@ mod tests {
             region: None,
             watched: Default::default(),
             is_fuse_blown: false,
+            assets: Default::default(),
             report: Default::default(),
         }
     }

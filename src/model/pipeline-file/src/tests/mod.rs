@@ -6,6 +6,7 @@ mod bounds;
 mod delivery;
 mod example;
 mod properties;
+mod proxy;
 mod refusals;
 mod schema;
 

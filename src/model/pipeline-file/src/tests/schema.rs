@@ -151,6 +151,7 @@ fn parser_and_schema_know_the_same_keys() {
         ("[service.a.limits]", "Limits"),
         ("[service.a.health]", "Health"),
         ("[service.a.stop]", "Stop"),
+        ("[service.a.proxy]", "ProxySettings"),
         ("[task.a]", "Task"),
         ("[environment.a]", "EnvironmentSettings"),
         ("[deploy.a]", "Deploy"),

@@ -11,7 +11,7 @@ use std::{
 };
 
 use roaring::RoaringBitmap;
-use swell_pipeline_file::Service;
+use swell_pipeline_file::{ProxySettings, Service};
 use swell_records::{
     cluster::Cluster,
     fleet::{
@@ -106,7 +106,13 @@ fn routes_of<T: ReadTables>(
         }
     }
     let route = |name: ServiceName| {
-        service_route(deployment, &name, instances.remove(&name).unwrap_or_default(), applied)
+        service_route(
+            deployment,
+            &name,
+            instances.remove(&name).unwrap_or_default(),
+            &releases,
+            applied,
+        )
     };
     Ok(names.into_iter().map(route).collect())
 }
@@ -116,6 +122,11 @@ fn routes_of<T: ReadTables>(
 struct Releases(BTreeMap<ReleaseId, Option<Release>>);
 
 impl Releases {
+    fn proxy_settings(&self, id: &ReleaseId, service: &ServiceName) -> Option<&ProxySettings> {
+        let release = self.0.get(id)?.as_ref()?;
+        Some(&release.file.service.get(service)?.proxy)
+    }
+
     fn of<T: ReadTables>(
         &mut self,
         tables: &T,
@@ -185,6 +196,7 @@ fn service_route(
     deployment: &Deployment,
     service: &ServiceName,
     by_release: ByRelease,
+    known: &Releases,
     applied: u64,
 ) -> (ServiceKey, Arc<ServiceRoute>) {
     let releases = reachable(by_release);
@@ -195,5 +207,12 @@ fn service_route(
     };
     let split =
         deployment.split.clone().filter(|split| split.services.contains(service)).map(Arc::new);
-    (key, Arc::new(ServiceRoute { version: applied, releases, split }))
+
+    let idle = split.as_ref().and_then(|split| split.idle_release());
+    let with_users = releases.iter().filter(|(release, instances)| {
+        Some(*release) != idle && instances.iter().any(|one| one.state == Routed::Serving)
+    });
+    let settings = with_users.filter_map(|(release, _)| known.proxy_settings(release, service));
+    let proxy = ProxySettings::shared_by(settings);
+    (key, Arc::new(ServiceRoute { version: applied, releases, split, proxy }))
 }

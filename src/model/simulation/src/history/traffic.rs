@@ -284,6 +284,7 @@ fn traffic_reading(
         region: at.region.map(str::to_owned),
         watched,
         is_fuse_blown: measured == Measured::BlownFuse,
+        assets: Default::default(),
         report: recorder.map(|recorder| recorder.report()).unwrap_or_default(),
     };
 

@@ -185,8 +185,12 @@ impl DesiredRelease {
     pub fn new(environment: &EnvironmentName, release: &Release, artifact: &Artifact) -> Self {
         let mut services = BTreeMap::new();
         for (name, settings) in &release.file.service {
-            let settings =
-                Service { env: release.file.env_of(name, environment), ..settings.clone() };
+            let settings = Service {
+                env: release.file.env_of(name, environment),
+                // Only gateways need these. An older agent would drop them, and compute another hash.
+                proxy: Default::default(),
+                ..settings.clone()
+            };
             services.insert(name.clone(), DesiredService::new(settings, BTreeMap::new()));
         }
 

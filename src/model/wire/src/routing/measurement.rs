@@ -28,6 +28,36 @@ pub struct Counts {
     pub latency_us_sum: u64,
     /// Answers by latency, in the buckets of [`LATENCY_BOUNDS_US`].
     pub latency: [u64; LATENCY_BUCKETS],
+    pub assets: AssetCounts,
+}
+
+/// What became of the requests for fingerprinted files that reached one release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct AssetCounts {
+    /// The release had the file, for one of its own users or for a user of another release.
+    pub served: u64,
+    /// The release lacked the file, and another release served it.
+    pub fallbacks: u64,
+    /// The release lacked the file, and no other release served it.
+    pub missing: u64,
+}
+
+impl AssetCounts {
+    /// Adds `other`. The counts saturate instead of overflowing.
+    pub fn merge(&mut self, other: Self) {
+        self.served = self.served.saturating_add(other.served);
+        self.fallbacks = self.fallbacks.saturating_add(other.fallbacks);
+        self.missing = self.missing.saturating_add(other.missing);
+    }
+
+    /// The growth since an `earlier` reading of the same counters.
+    pub fn since(self, earlier: Self) -> Self {
+        Self {
+            served: self.served.saturating_sub(earlier.served),
+            fallbacks: self.fallbacks.saturating_sub(earlier.fallbacks),
+            missing: self.missing.saturating_sub(earlier.missing),
+        }
+    }
 }
 
 impl Counts {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
+use swell_pipeline_file::ProxySettings;
 use swell_records::rollout::Split;
 use swell_values::{
     digest::Digest,
@@ -111,15 +112,22 @@ pub struct ServiceRoute {
     /// How requests are divided between the new release and all others. Without it, all serving
     /// instances are treated alike.
     pub split: Option<Arc<Split>>,
+    /// The settings that the serving releases share. The idle release of a split does not count.
+    #[serde(default, skip_serializing_if = "ProxySettings::is_default")]
+    pub proxy: ProxySettings,
 }
 
 impl ServiceRoute {
     /// Hash of this route to `key`, without its version.
     pub fn hash(&self, key: &ServiceKey) -> ServiceHash {
         // Plain fields always serialize.
-        let digest =
-            Digest::of(&rmp_serde::to_vec(&(key, &self.releases, &self.split)).unwrap_or_default())
-                .0;
+        let mut bytes = rmp_serde::to_vec(&(key, &self.releases, &self.split)).unwrap_or_default();
+        // Default settings add nothing, so that gateways of 0.1.0 compute the same hash.
+        if !self.proxy.is_default() {
+            bytes.extend(rmp_serde::to_vec(&self.proxy).unwrap_or_default());
+        }
+
+        let digest = Digest::of(&bytes).0;
         ServiceHash(u128::from_le_bytes(std::array::from_fn(|byte| digest[byte])))
     }
 }
@@ -255,7 +263,7 @@ mod tests {
         };
 
         let releases = BTreeMap::from([("shop@3".parse().unwrap(), vec![instance])]);
-        let route = ServiceRoute { version: 3, releases, split: None };
+        let route = ServiceRoute { version: 3, releases, ..ServiceRoute::default() };
         RouteTable::new(
             StateVersion { cluster: 1, index },
             [("shop/production/web".parse().unwrap(), Arc::new(route))],

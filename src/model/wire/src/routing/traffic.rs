@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::measurement::AssetCounts;
 use serde::{Deserialize, Serialize};
 use swell_analysis::{Assessment, Report, Totals};
 use swell_records::rollout::{BlownFuse, Deployment};
@@ -40,6 +41,27 @@ pub struct TrialReport {
     pub is_fuse_blown: bool,
     /// Empty if the gateway is not measuring for a round.
     pub report: Report,
+    /// The requests for assets since the trial began at this gateway.
+    #[serde(default, skip_serializing_if = "TrialAssets::is_empty")]
+    pub assets: TrialAssets,
+}
+
+/// The requests for assets that the two releases of a split have received.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TrialAssets {
+    pub old: AssetCounts,
+    pub new: AssetCounts,
+}
+
+impl TrialAssets {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.old.merge(other.old);
+        self.new.merge(other.new);
+    }
 }
 
 /// The requests of one release of a service at one gateway, within [`RECENT_WINDOW`].
@@ -91,6 +113,9 @@ pub struct SeriesPoint {
 pub struct TrialTraffic {
     /// By service and [`TrialReport::region`].
     pub reports: BTreeMap<(ServiceName, Option<String>), Report>,
+    /// The requests for assets, by service.
+    #[serde(default)]
+    pub assets: BTreeMap<ServiceName, TrialAssets>,
     /// The gateways that have reported on this round.
     pub gateways: BTreeSet<GatewayId>,
     /// The longest [`TrialReport::watched`].
@@ -116,6 +141,7 @@ impl TrialTraffic {
                 .entry((service.clone(), trial.region.clone()))
                 .or_default()
                 .merge(&trial.report);
+            self.assets.entry(service.clone()).or_default().merge(trial.assets);
             self.gateways.insert(id.clone());
             self.watched = self.watched.max(trial.watched);
         }
@@ -125,6 +151,9 @@ impl TrialTraffic {
     pub fn merge(&mut self, other: Self) {
         for (group, report) in other.reports {
             self.reports.entry(group).or_default().merge(&report);
+        }
+        for (service, assets) in other.assets {
+            self.assets.entry(service).or_default().merge(assets);
         }
         self.gateways.extend(other.gateways);
         self.watched = self.watched.max(other.watched);

@@ -136,7 +136,8 @@ fn service_bytes_max(route: &ServiceRoute) -> usize {
     let of_split = |split: &Split| {
         2 + split.services.len() + split.trial().map_or(0, |trial| trial.regions.len())
     };
-    let entries = 1 + route.releases.len() + route.split.as_deref().map_or(0, of_split);
+    let globs = route.proxy.assets.as_ref().map_or(0, Vec::len);
+    let entries = 1 + globs + route.releases.len() + route.split.as_deref().map_or(0, of_split);
     INSTANCE_BYTES_MAX * instances + ENTRY_BYTES_MAX * entries
 }
 
@@ -384,7 +385,7 @@ mod tests {
         let release = |number: u64| format!("{long}@{number}").parse::<ReleaseId>().unwrap();
         for releases in [0, 20] {
             let releases = (1..=releases).map(|number| (release(number), Vec::new())).collect();
-            let route = Arc::new(ServiceRoute { version: 1, releases, split: None });
+            let route = Arc::new(ServiceRoute { version: 1, releases, ..ServiceRoute::default() });
             let update = RouteUpdate {
                 services: keys.iter().map(|key| (key.clone(), Arc::clone(&route))).collect(),
                 ..RouteUpdate::snapshot(&table(9, &[]))

@@ -26,7 +26,7 @@ use swell_values::{
 };
 use swell_wire::desired::StateVersion;
 
-use super::{Deployed, KnownRollout, Routes, TargetAddress, TrafficPorts};
+use super::{Deployed, KnownRollout, KnownService, KnownServices, Routes, TargetAddress};
 use crate::observations::parse_key;
 use crate::routes::changes::RecentChanges;
 
@@ -233,7 +233,7 @@ impl Routes {
             let release: Option<Release> =
                 if self.is_in_use(&id) { tables.get(&release_key(&id))? } else { None };
             match release {
-                Some(release) => self.releases.insert(id, traffic_ports(&release)),
+                Some(release) => self.releases.insert(id, known_services(&release)),
                 None => self.releases.remove(&id),
             };
         }
@@ -465,7 +465,8 @@ impl Routes {
         let releases = rollout.into_iter().chain(&deployed.stable);
         let ports = releases
             .filter_map(|release| self.releases.get(release))
-            .flat_map(|ports| ports.iter());
+            .flatten()
+            .map(|(name, service)| (name, &service.traffic_port));
         let kept = deployed.detachment.iter().flat_map(|detachment| &detachment.services);
         let ports = ports.chain(kept.map(|(name, service)| (name, &service.traffic_port)));
         ports.filter(|(_, port)| port.is_some()).map(|(service, _)| service.clone()).collect()
@@ -485,13 +486,13 @@ impl Routes {
     }
 }
 
-fn traffic_ports(release: &Release) -> TrafficPorts {
-    release
-        .file
-        .service
-        .iter()
-        .map(|(name, service)| (name.clone(), service.traffic_port().cloned()))
-        .collect()
+fn known_services(release: &Release) -> KnownServices {
+    let mut known = KnownServices::new();
+    for (name, service) in &release.file.service {
+        let traffic_port = service.traffic_port().cloned();
+        known.insert(name.clone(), KnownService { traffic_port, proxy: service.proxy.clone() });
+    }
+    known
 }
 
 fn service_key(

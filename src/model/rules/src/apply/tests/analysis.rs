@@ -57,6 +57,7 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
         region: None,
         watched: Millis(0),
         is_fuse_blown: false,
+        assets: Default::default(),
         report: Default::default(),
     };
 
