@@ -1,6 +1,6 @@
 //! Measures requests per second through the gateway, compared with HAProxy and nginx. All have the
 //! same upstream, clients and forwarding headers, with keep-alive on both sides. Each is measured
-//! with plain HTTP, and with HTTP/1.1 over TLS.
+//! with GETs and small POSTs, in plain HTTP and in HTTP/1.1 over TLS.
 //!
 //! Our gateway gets its routes in the usual way, from a server with two simulated agents. A canary
 //! is being judged throughout, so the gateway also hashes each request's user and records the
@@ -8,7 +8,6 @@
 
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     fs,
     net::{Ipv4Addr, SocketAddr},
     path::Path,
@@ -17,7 +16,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use hyper::{Method, Response, StatusCode, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use serde_json::json;
@@ -50,6 +49,9 @@ const ROUNDS: usize = 5;
 /// The number of client connections, and the size of an answer's body in bytes.
 const CONNECTIONS: usize = 64;
 const BODY_BYTES: usize = 128;
+
+/// The size of the body of a POST, in bytes.
+const POST_BYTES: usize = 1024;
 
 /// The header that identifies a user, and the number of users.
 const USER_HEADER: &str = "x-user-id";
@@ -87,8 +89,11 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         serves(address).await?;
     }
 
-    let script = folder.path().join("users.lua");
-    fs::write(&script, users_script())?;
+    let gets = folder.path().join("gets.lua");
+    fs::write(&gets, users_script())?;
+    let posts = folder.path().join("posts.lua");
+    let post = format!("wrk.method = 'POST'\nwrk.body = string.rep('x', {POST_BYTES})\n");
+    fs::write(&posts, post + &users_script())?;
     if !setup.quick {
         // During the canary's warm-up the gateway records no latencies, and so has less work.
         sleep(round.warm_up.as_duration()).await;
@@ -98,10 +103,15 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         [ours.address, haproxy.address, nginx.address].map(|address| format!("http://{address}/"));
     let secure = [ours.https, haproxy.https, nginx.https]
         .map(|address| format!("https://localhost:{}/", address.port()));
-    for (urls, over, aim) in [(plain, "", 1.0), (secure, " over TLS", 0.8)] {
+    for (urls, script, over, aim) in [
+        (&plain, &gets, "", 1.0),
+        (&secure, &gets, " over TLS", 0.8),
+        (&plain, &posts, " with small POSTs", 0.9),
+        (&secure, &posts, " with small POSTs over TLS", 1.0),
+    ] {
         let mut rounds = Vec::new();
         for round in 0..setup.rounds(ROUNDS) {
-            let of = async |url| load(&wrk, &script, url, setup.quick).await;
+            let of = async |url| load(&wrk, script, url, setup.quick).await;
             let ours = of(&urls[0]).await?;
             let haproxy = of(&urls[1]).await?;
             let nginx = of(&urls[2]).await?;
@@ -219,8 +229,9 @@ impl Upstream {
 }
 
 async fn answer(
-    _: hyper::Request<hyper::body::Incoming>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+    request: hyper::Request<hyper::body::Incoming>,
+) -> Result<Response<Full<Bytes>>, hyper::Error> {
+    request.into_body().collect().await?;
     Ok(Response::new(Full::new(Bytes::from_static(&[b'x'; BODY_BYTES]))))
 }
 

@@ -8,10 +8,31 @@ use tokio_util::sync::CancellationToken;
 use super::{machine::Machine, open_files_max};
 
 /// Runs a gateway until `stop`.
-pub async fn run(config: GatewayConfig, machine: Machine, stop: CancellationToken) -> Result<()> {
-    open_files_max();
+pub async fn run(
+    mut config: GatewayConfig,
+    machine: Machine,
+    stop: CancellationToken,
+) -> Result<()> {
     // Check the configuration first, so that a mistake does not use up the join token.
     config.check().map_err(GatewayError::Configured)?;
+    if config.trust_forwarded {
+        tracing::warn!(
+            "`trust_forwarded` believes every client; replace it with `trusted_proxies`"
+        );
+    }
+
+    let open_files = open_files_max();
+    if config.limits.fit_open_files(open_files) {
+        let connections_max = config.limits.connections_max;
+        let streams_max = config.limits.streams_max;
+        tracing::info!(
+            open_files,
+            connections_max,
+            streams_max,
+            "limits lowered to fit open files"
+        );
+    }
+
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else {
         return Ok(());
     };

@@ -144,6 +144,17 @@ const TEST_NEEDS: &[Need] = &[
 /// What only the slow tests and the virtual machine need.
 const FULL_TEST_NEEDS: &[Need] = &[
     Need {
+        package: "slowhttptest",
+        why: "plays slow clients of the gateway",
+        sign: Sign::Program("slowhttptest"),
+    },
+    Need { package: "haproxy", why: "sends the PROXY protocol", sign: Sign::Program("haproxy") },
+    Need {
+        package: "python3-grpcio",
+        why: "a gRPC server and client",
+        sign: Sign::File(&["/usr/lib/python3/dist-packages"], "grpc"),
+    },
+    Need {
         package: "mmdebstrap",
         why: "makes the Debian that the package is tried on",
         sign: Sign::Program("mmdebstrap"),

@@ -392,7 +392,15 @@ pub struct GatewayArgs {
 }
 
 /// The keys of a gateway's configuration file that have no flag. The gateway parses them.
-pub const GATEWAY_TABLES: [&str; 4] = ["listener", "trust_forwarded", "table_file", "limits"];
+pub const GATEWAY_TABLES: [&str; 7] = [
+    "listener",
+    "trusted_proxies",
+    "proxy_protocol",
+    "trust_forwarded",
+    "buffer_dir",
+    "table_file",
+    "limits",
+];
 
 /// The settings of a role's configuration file that have no flag, unparsed.
 #[derive(Debug, Clone, Default)]

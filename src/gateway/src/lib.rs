@@ -13,9 +13,11 @@
 //! - `split`: the release that a user gets, and the outcomes for the judge
 //! - `instances`: load balancing, ejection and the rules for retries
 //! - `protocol`: header fields, request bodies and closing
+//! - `capacity`: fair budgets for connections, streams and buffers
 //! - `telemetry`: counts, metrics and the access log
 //! - `config`, `clock`: settings and time
 
+mod capacity;
 mod certificates;
 mod clock;
 mod config;

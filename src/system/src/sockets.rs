@@ -21,9 +21,11 @@ const BACKLOG: u32 = 65_535;
 /// Idle time after which the kernel starts sending TCP keepalive probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
-/// Delay before peeking again at an incomplete HTTP/2 preface. Peeking does not wait for more
-/// bytes.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Delays before peeking again at an incomplete HTTP/2 preface. Peeking does not wait for more
+/// bytes. The delay grows, so that thousands of stalled clients cost little.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
+
 /// The first bytes of an HTTP/2 connection with prior knowledge (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -74,7 +76,8 @@ pub enum Speaks {
 /// `TimedOut` if too few bytes arrive in time, `UnexpectedEof` if the peer closes without sending,
 /// and the socket's own errors.
 pub async fn speaks(stream: &TcpStream, limit: Duration) -> io::Result<Speaks> {
-    let deadline = Instant::now() + limit;
+    let began = Instant::now();
+    let deadline = began + limit;
     let mut first = [0; PREFACE.len()];
     loop {
         let seen = timeout_at(deadline, stream.peek(&mut first)).await??;
@@ -85,7 +88,7 @@ pub async fn speaks(stream: &TcpStream, limit: Duration) -> io::Result<Speaks> {
             _ if Instant::now() >= deadline => return Err(io::ErrorKind::TimedOut.into()),
             _ => {}
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(began.elapsed().clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
     }
 }
 

@@ -2,6 +2,7 @@
 //! their values. The caller parses the command line and reads the file.
 
 pub mod hosts;
+pub mod trust;
 
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -18,6 +19,10 @@ use swell_values::{
     service::{ServedServices, ServiceKey},
     units::{ByteSize, Millis},
 };
+use trust::{Network, Trust};
+
+/// File descriptors that are set aside for listeners, logs and idle connections to instances.
+const OTHER_FILES: u64 = 2048;
 
 /// Configuration of a gateway. Every field has a default, but by default nothing is served.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -46,10 +51,14 @@ pub struct GatewayConfig {
     /// ([`crate::TableHandle::apply`]).
     #[serde(skip)]
     pub servers: Option<Servers>,
-    /// Whether to keep the `X-Forwarded-For`, `X-Forwarded-Proto`, `X-Forwarded-Host` and
-    /// `Forwarded` headers of requests. Set this for a gateway behind a load balancer that sets
-    /// them. Otherwise the headers are replaced, since any client could have forged them.
+    /// The networks whose `X-Forwarded-For` or PROXY protocol header is believed.
+    pub trusted_proxies: Vec<Network>,
+    /// Whether connections from `trusted_proxies` begin with a PROXY protocol header.
+    pub proxy_protocol: bool,
+    /// Deprecated. Believes the forwarding fields of every peer, and passes them on unchanged.
     pub trust_forwarded: bool,
+    /// Directory for bodies that do not fit into memory. The default is `data_dir`.
+    pub buffer_dir: Option<PathBuf>,
     /// Pairs of PEM files: a certificate chain and its private key.
     #[serde(skip)]
     pub certificate_files: Vec<(PathBuf, PathBuf)>,
@@ -86,7 +95,10 @@ impl Default for GatewayConfig {
             admin: Some((Ipv4Addr::LOCALHOST, 7481).into()),
             table_file: None,
             servers: None,
+            trusted_proxies: Vec::new(),
+            proxy_protocol: false,
             trust_forwarded: false,
+            buffer_dir: None,
             certificate_files: Vec::new(),
             data_dir: None,
             redirects: true,
@@ -112,6 +124,14 @@ impl GatewayConfig {
         ServedServices::Environments(
             services.map(|key| &key.environment).chain(&self.hosts.environments).cloned().collect(),
         )
+    }
+
+    pub(crate) fn trust(&self) -> Trust {
+        Trust {
+            networks: self.trusted_proxies.clone(),
+            any_peer: self.trust_forwarded,
+            proxy_protocol: self.proxy_protocol,
+        }
     }
 
     /// Validates the rules that the types cannot express.
@@ -146,8 +166,16 @@ impl GatewayConfig {
                  add --https 0.0.0.0:443 (`https` in the file)"
                 .into());
         }
-        if self.limits.header_bytes_max.0 < 8 << 10 {
-            return Err("`header_bytes_max` must be at least 8 KiB".into());
+        self.check_trust()?;
+        self.limits.check()
+    }
+
+    fn check_trust(&self) -> Result<(), String> {
+        if self.proxy_protocol && self.trusted_proxies.is_empty() {
+            return Err("`proxy_protocol` needs `trusted_proxies`; list your load balancers".into());
+        }
+        if self.trust_forwarded && !self.trusted_proxies.is_empty() {
+            return Err("`trusted_proxies` replaces `trust_forwarded`; remove the latter".into());
         }
         Ok(())
     }
@@ -172,9 +200,11 @@ pub struct Listener {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Maximum concurrent client connections across all listeners. At the limit, new connections
-    /// wait in the kernel's backlog until one ends.
+    /// Maximum concurrent client connections across all listeners. At the limit, the client
+    /// that holds the most loses its oldest.
     pub connections_max: usize,
+    /// Maximum concurrent HTTP/2 requests across all connections.
+    pub streams_max: usize,
     /// Timeout for a client to send a request's headers. It is also the idle timeout of a
     /// keep-alive connection.
     pub header_read_timeout: Millis,
@@ -182,11 +212,22 @@ pub struct Limits {
     pub headers_max: usize,
     /// Maximum size of a request's headers, at least 8 KiB. A larger request gets a 431.
     pub header_bytes_max: ByteSize,
-    /// Maximum size of a request's body, which is streamed. A larger request gets a 413.
+    /// Maximum size of a request's body. A larger request gets a 413.
     pub request_body_max: ByteSize,
-    /// Bodies of idempotent requests up to this size are buffered, so that the request can be
-    /// retried.
-    pub replay_body_max: ByteSize,
+    /// How much of one body is buffered in memory. The rest goes to the disk.
+    #[serde(alias = "replay_body_max")]
+    pub body_memory_max: ByteSize,
+    /// Memory for all buffered bodies together.
+    pub buffer_memory_max: ByteSize,
+    /// Disk space for all buffered bodies together.
+    pub buffer_disk_max: ByteSize,
+    /// How far a response is read ahead of its client.
+    pub response_buffer_max: ByteSize,
+    /// Minimum bytes per second of a buffered body. The default is low, because many uploads may
+    /// share one slow link.
+    pub body_rate_min: ByteSize,
+    /// How far a request's body may fall behind `body_rate_min`. The client then gets a 408.
+    pub body_read_timeout: Millis,
     /// Timeout for connecting to an instance. Connecting takes a millisecond within a network, so a
     /// second means that the instance is gone.
     pub connect_timeout: Millis,
@@ -214,11 +255,17 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             connections_max: 16_384,
+            streams_max: 16_384,
             header_read_timeout: Millis::from_secs(30),
             headers_max: 100,
             header_bytes_max: ByteSize(64 << 10),
             request_body_max: ByteSize(1 << 30),
-            replay_body_max: ByteSize(64 << 10),
+            body_memory_max: ByteSize(64 << 10),
+            buffer_memory_max: ByteSize(512 << 20),
+            buffer_disk_max: ByteSize(4 << 30),
+            response_buffer_max: ByteSize(64 << 20),
+            body_rate_min: ByteSize(256),
+            body_read_timeout: Millis::from_secs(30),
             connect_timeout: Millis::from_secs(1),
             response_timeout: Millis::from_secs(60),
             idle_timeout: Millis::from_secs(300),
@@ -232,6 +279,35 @@ impl Default for Limits {
 }
 
 impl Limits {
+    fn check(&self) -> Result<(), String> {
+        if self.header_bytes_max.0 < 8 << 10 {
+            return Err("`header_bytes_max` must be at least 8 KiB".into());
+        }
+        if self.buffer_memory_max.0 < 1 << 20 {
+            return Err("`buffer_memory_max` must be at least 1 MiB".into());
+        }
+        if self.connections_max == 0 || self.streams_max == 0 {
+            return Err("`connections_max` and `streams_max` must be at least 1".into());
+        }
+        Ok(())
+    }
+
+    /// Lowers the limits on connections and streams until `open_files` descriptors suffice, because
+    /// running out of descriptors would hit all clients alike. Returns whether that was necessary.
+    pub fn fit_open_files(&mut self, open_files: u64) -> bool {
+        // Each request may need a connection to an instance, and a buffer file.
+        let needed = 3 * self.connections_max as u128 + 2 * self.streams_max as u128;
+        let available = u128::from(open_files - OTHER_FILES.min(open_files / 4));
+        if needed <= available {
+            return false;
+        }
+
+        for limit in [&mut self.connections_max, &mut self.streams_max] {
+            *limit = (*limit as u128 * available / needed).max(1) as usize;
+        }
+        true
+    }
+
     /// [`Self::idle_timeout`], as the standard library's type.
     pub fn idle(&self) -> Duration {
         self.idle_timeout.as_duration()
@@ -242,6 +318,34 @@ impl Limits {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn settings_of_the_first_release_are_still_read() {
+        let text = "trust_forwarded = true\nlimits.replay_body_max = '1KiB'";
+        let config: GatewayConfig = toml::from_str(text).unwrap();
+        assert_eq!(config.check_trust(), Ok(()));
+        assert_eq!(config.limits.body_memory_max, ByteSize(1024));
+    }
+
+    #[test]
+    fn contradictory_trust_is_refused() {
+        for text in ["proxy_protocol = true", "trust_forwarded = true\ntrusted_proxies = ['::1']"] {
+            assert!(toml::from_str::<GatewayConfig>(text).unwrap().check_trust().is_err());
+        }
+        assert!(toml::from_str::<GatewayConfig>("trusted_proxies = ['cdn']").is_err());
+    }
+
+    #[test]
+    fn default_limits_fit_the_packaged_unit_and_shrink_with_fewer_files() {
+        let unit = include_str!("../../../../config/systemd/swell-gateway.service");
+        let (_, rest) = unit.split_once("LimitNOFILE=").unwrap();
+        let (open_files, _) = rest.split_once(':').unwrap();
+
+        let mut limits = Limits::default();
+        assert!(!limits.fit_open_files(open_files.parse().unwrap()));
+        assert!(limits.fit_open_files(1024));
+        assert_eq!(limits.connections_max, 153);
+    }
 
     #[test]
     fn configuration_is_read_from_toml() {

@@ -37,6 +37,8 @@ pub struct Endpoint {
     /// The highest major HTTP version in which the endpoint has responded, or 0 before its first
     /// response.
     http_version: AtomicU8,
+    /// 0 until the endpoint has answered a gRPC probe. Then 2 if it answered in gRPC, or else 1.
+    grpc: AtomicU8,
 }
 
 impl Endpoint {
@@ -52,6 +54,7 @@ impl Endpoint {
             ejections: AtomicU32::new(0),
             ejected_until_ms: AtomicU64::new(0),
             http_version: AtomicU8::new(0),
+            grpc: AtomicU8::new(0),
         })
     }
 
@@ -83,6 +86,19 @@ impl Endpoint {
     /// response.
     pub fn speaks_only_http1(&self) -> Option<bool> {
         Some(self.http_version.load(Relaxed)).filter(|major| *major != 0).map(|major| major == 1)
+    }
+
+    /// Records the answer to a gRPC probe.
+    pub fn note_grpc(&self, is_spoken: bool) {
+        self.grpc.store(if is_spoken { 2 } else { 1 }, Relaxed);
+    }
+
+    /// Whether the endpoint speaks gRPC. `None` until it has answered a probe.
+    pub fn speaks_grpc(&self) -> Option<bool> {
+        match self.grpc.load(Relaxed) {
+            0 => None,
+            answer => Some(answer == 2),
+        }
     }
 
     /// Records a successful response, which resets the failure counts.
@@ -118,6 +134,7 @@ impl Endpoint {
         self.ejections.store(0, Relaxed);
         self.ejected_until_ms.store(0, Relaxed);
         self.http_version.store(0, Relaxed);
+        self.grpc.store(0, Relaxed);
     }
 }
 

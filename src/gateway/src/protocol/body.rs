@@ -4,8 +4,8 @@
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed},
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
     time::Duration,
@@ -15,7 +15,9 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 
+use super::stored_body::Replay;
 use crate::{
+    capacity::spool::NoRoom,
     clock::{now_ms, now_us},
     telemetry::measure::lock,
 };
@@ -34,6 +36,16 @@ pub enum BodyError {
     /// The sender closed the connection or sent invalid data.
     #[error("the body is incomplete: its sender closed the connection or sent invalid data")]
     BrokenOff,
+    #[error("the body was transferred too slowly; use a faster link or lower `body_rate_min`")]
+    TooSlow,
+    #[error("the gateway has no room to buffer this body; try again later, or send less")]
+    NoRoom,
+}
+
+impl From<NoRoom> for BodyError {
+    fn from(_: NoRoom) -> Self {
+        Self::NoRoom
+    }
 }
 
 /// An idle timer for a body. It costs nothing while frames are ready.
@@ -71,7 +83,7 @@ pub struct ClientBody {
     idle_limit: Duration,
     moved_ms: AtomicU64,
     waiting: Mutex<Waiting>,
-    failure: AtomicU8,
+    failure: OnceLock<BodyError>,
     is_read: AtomicBool,
 }
 
@@ -101,7 +113,7 @@ impl ClientBody {
             idle_limit,
             moved_ms: AtomicU64::new(now_ms()),
             waiting: Mutex::default(),
-            failure: AtomicU8::new(0),
+            failure: OnceLock::new(),
             is_read: AtomicBool::new(false),
         })
     }
@@ -142,22 +154,11 @@ impl ClientBody {
 
     /// Why the body ended early, if it did.
     pub fn failure(&self) -> Option<BodyError> {
-        match self.failure.load(Relaxed) {
-            1 => Some(BodyError::TooLong),
-            2 => Some(BodyError::Stalled),
-            3 => Some(BodyError::BrokenOff),
-            _ => None,
-        }
+        self.failure.get().copied()
     }
 
     fn fail(&self, error: BodyError) -> BodyError {
-        let code = match error {
-            BodyError::TooLong => 1,
-            BodyError::Stalled => 2,
-            BodyError::BrokenOff => 3,
-        };
-        self.failure.store(code, Relaxed);
-        error
+        *self.failure.get_or_init(|| error)
     }
 }
 
@@ -167,6 +168,8 @@ pub enum RequestBody {
     Empty,
     /// Held in memory, so that every attempt can send it.
     Buffered(Option<Bytes>),
+    /// Read from a spool.
+    Stored(Box<Replay>),
     /// Passed on as it arrives.
     Streamed(Box<Streamed>),
 }
@@ -201,6 +204,7 @@ impl Body for RequestBody {
             Self::Buffered(bytes) => Poll::Ready(
                 bytes.take().filter(|bytes| !bytes.is_empty()).map(|bytes| Ok(Frame::data(bytes))),
             ),
+            Self::Stored(replay) => replay.poll_frame(cx).map_err(BodyError::from),
             Self::Streamed(streamed) => streamed.poll_frame(cx),
         }
     }
@@ -209,6 +213,7 @@ impl Body for RequestBody {
         match self {
             Self::Empty => true,
             Self::Buffered(bytes) => bytes.as_ref().is_none_or(Bytes::is_empty),
+            Self::Stored(replay) => replay.is_finished(),
             Self::Streamed(streamed) => streamed.body.as_ref().is_some_and(Body::is_end_stream),
         }
     }
@@ -219,6 +224,7 @@ impl Body for RequestBody {
             Self::Buffered(bytes) => {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
             }
+            Self::Stored(replay) => replay.size_hint(),
             Self::Streamed(streamed) => {
                 streamed.body.as_ref().map_or_else(|| streamed.source.size, Body::size_hint)
             }

@@ -28,7 +28,8 @@ static HOP_BY_HOP: [HeaderName; 7] = [
     header::UPGRADE,
 ];
 
-const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+/// The addresses that a request has come through, beginning with the client.
+pub const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
@@ -49,6 +50,8 @@ pub struct Peer {
     pub ip: IpAddr,
     /// Whether the connection has TLS.
     pub is_secure: bool,
+    /// Whether the peer is a proxy whose forwarding fields are believed.
+    pub is_trusted: bool,
     /// The gateway's entry in `X-Forwarded-For`.
     address: Option<HeaderValue>,
     /// The first request's host, cached because later requests nearly always have the same one.
@@ -56,10 +59,16 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// A client at `address`.
+    /// An untrusted client at `address`.
     pub fn new(address: SocketAddr, is_secure: bool) -> Self {
         let ip = address.ip().to_canonical();
-        Self { ip, is_secure, address: ip.to_string().try_into().ok(), first_host: OnceLock::new() }
+        Self {
+            ip,
+            is_secure,
+            is_trusted: false,
+            address: ip.to_string().try_into().ok(),
+            first_host: OnceLock::new(),
+        }
     }
 
     /// Reads the host of a request from the authority of its target, or else from its single `Host`
@@ -117,12 +126,16 @@ impl Peer {
     }
 
     fn forwarded(&self, host_parameter: &str) -> Option<HeaderValue> {
-        let element = match self.ip {
-            IpAddr::V4(v4) => format!("for={v4}{host_parameter};proto={}", self.scheme()),
-            IpAddr::V6(v6) => format!("for=\"[{v6}]\"{host_parameter};proto={}", self.scheme()),
-        };
-        element.try_into().ok()
+        forwarded_element(self.ip, host_parameter, self.scheme())
     }
+}
+
+fn forwarded_element(client: IpAddr, host_parameter: &str, scheme: &str) -> Option<HeaderValue> {
+    let element = match client {
+        IpAddr::V4(v4) => format!("for={v4}{host_parameter};proto={scheme}"),
+        IpAddr::V6(v6) => format!("for=\"[{v6}]\"{host_parameter};proto={scheme}"),
+    };
+    element.try_into().ok()
 }
 
 fn lists_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
@@ -209,13 +222,12 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 /// Rewrites a client's header fields for an instance. The client's own forwarding fields are
-/// dropped unless `trust_forwarded` is set.
+/// dropped unless the peer is trusted.
 pub fn prepare_request(
     headers: &mut HeaderMap,
     version: Version,
     peer: &Peer,
     host: Option<&Host>,
-    trust_forwarded: bool,
 ) {
     strip_hop_by_hop(headers);
     // Drop `Expect`, because the gateway answers `100-continue` itself when it begins to read the
@@ -224,7 +236,7 @@ pub fn prepare_request(
     // WSGI would mistake them for the framing fields.
     let is_dropped = |name: &&HeaderName| {
         matches!(name.as_str(), "expect" | "proxy" | "transfer_encoding" | "content_length")
-            || !trust_forwarded && is_of_a_proxy(name)
+            || !peer.is_trusted && is_of_a_proxy(name)
     };
     for name in headers.keys().filter(is_dropped).cloned().collect::<Vec<_>>() {
         headers.remove(name);
@@ -249,18 +261,25 @@ pub fn prepare_request(
     }
 }
 
-/// Returns the client's address from fields that went through [`prepare_request`]. This is the last
-/// address that a trusted load balancer appended, or else the peer's address. Earlier entries come
-/// from the client and may be forged.
-pub fn client_address(headers: &HeaderMap) -> Option<IpAddr> {
-    let parse = |entry: &[u8]| {
-        let entry = str::from_utf8(entry).ok()?.trim();
-        // Some balancers append a port.
-        entry.parse().or_else(|_| entry.parse().map(|address: SocketAddr| address.ip())).ok()
+/// Replaces the addresses in a trusted proxy's forwarding fields with `client`. Proxies pass on the
+/// fields that they do not set themselves, so any other address may be forged.
+pub fn name_only_client(headers: &mut HeaderMap, client: Option<IpAddr>) {
+    let is_dropped = |name: &&HeaderName| {
+        let is_kept = name.as_str().strip_prefix("x-forwarded-").is_some_and(|rest| rest != "for");
+        is_of_a_proxy(name) && !is_kept
     };
-    let mut entries = headers.get(X_FORWARDED_FOR)?.as_bytes().rsplit(|byte| *byte == b',');
-    let peer = entries.next()?;
-    entries.next().and_then(parse).or_else(|| parse(peer)).map(|address| address.to_canonical())
+    for name in headers.keys().filter(is_dropped).cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+
+    let Some(client) = client else { return };
+    if let Ok(address) = HeaderValue::try_from(client.to_string()) {
+        headers.insert(X_FORWARDED_FOR, address);
+    }
+    let scheme = if is_forwarded_https(headers) { "https" } else { "http" };
+    if let Some(element) = forwarded_element(client, "", scheme) {
+        headers.insert(header::FORWARDED, element);
+    }
 }
 
 /// Whether services trust this field as having been set by a proxy. CGI, WSGI and PHP treat `_` as
@@ -378,7 +397,12 @@ mod tests {
             [(false, "http", "::1", own), (true, "https", "9.9.9.9, ::1", both.as_str())]
         {
             let mut headers = request.headers().clone();
-            prepare_request(&mut headers, Version::HTTP_11, &peer(), Some(&host), trust);
+            prepare_request(
+                &mut headers,
+                Version::HTTP_11,
+                &Peer { is_trusted: trust, ..peer() },
+                Some(&host),
+            );
             assert_eq!(headers["host"], "Shop.example:8080");
             assert_eq!(headers["x-forwarded-for"], forwarded_for);
             assert_eq!(headers["x-forwarded-host"], "Shop.example:8080");
@@ -396,7 +420,12 @@ mod tests {
     fn field_that_becomes_the_proxy_variable_of_a_service_is_never_passed_on() {
         for trust in [false, true] {
             let mut headers = request(&[("proxy", "http://192.0.2.1:3128")]).headers().clone();
-            prepare_request(&mut headers, Version::HTTP_11, &peer(), None, trust);
+            prepare_request(
+                &mut headers,
+                Version::HTTP_11,
+                &Peer { is_trusted: trust, ..peer() },
+                None,
+            );
             assert!(!headers.contains_key("proxy"));
         }
     }
@@ -427,7 +456,7 @@ mod tests {
     #[test]
     fn http2_cookies_are_joined() {
         let mut headers = request(&[("cookie", "a=1"), ("cookie", "b=2")]).into_parts().0.headers;
-        prepare_request(&mut headers, Version::HTTP_2, &peer(), None, false);
+        prepare_request(&mut headers, Version::HTTP_2, &peer(), None);
         assert_eq!(headers.get_all("cookie").iter().collect::<Vec<_>>(), ["a=1; b=2"]);
     }
 }

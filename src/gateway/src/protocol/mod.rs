@@ -4,3 +4,5 @@
 pub mod body;
 pub mod closing;
 pub mod headers;
+pub mod proxy_header;
+pub mod stored_body;

@@ -1,11 +1,12 @@
 //! The state of one request, which each stage leaves for the later ones.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use hyper::{Response, Version, body::Incoming, header::HeaderValue, upgrade::OnUpgrade};
 
 use super::{inbound::Inbound, state::Proxy};
 use crate::{
+    capacity::slot::Slot,
     instances::{balance::Candidate, endpoint::InFlight},
     routes::table::LiveService,
     split::{tally::Tally, visitor::Visitor},
@@ -22,6 +23,10 @@ pub type ProxyResponse = Response<ResponseBody>;
 pub struct Exchange<'a> {
     pub proxy: &'a Proxy,
     pub inbound: &'a Arc<Inbound>,
+    /// The slot of the request's HTTP/2 stream, or else of its connection.
+    pub slot: &'a Arc<Slot>,
+    /// The user's address, behind any trusted proxies.
+    pub client: IpAddr,
     /// The HTTP version that the client speaks.
     pub version: Version,
     /// The unfinished line of the access log, if the gateway keeps one.
@@ -45,6 +50,8 @@ impl<'a> Exchange<'a> {
         Self {
             proxy,
             inbound,
+            slot: &inbound.slot,
+            client: inbound.peer.ip,
             version,
             log_line: None,
             visitor: Visitor::default(),

@@ -7,13 +7,14 @@ use std::sync::{
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::{protocol::headers::Peer, telemetry::measure::Meters};
+use crate::{capacity::slot::Slot, protocol::headers::Peer, telemetry::measure::Meters};
 use swell_values::service::ServiceKey;
 
 /// A client's connection, counted while it or its tunnel is open.
 #[derive(Debug)]
 pub struct Inbound {
     pub peer: Peer,
+    pub slot: Arc<Slot>,
     /// Whether its last request has a body that was not read to its end.
     pub is_uploading: Arc<AtomicBool>,
     /// The service that gets every request, or `None` to route by host.
@@ -29,10 +30,11 @@ impl Inbound {
         peer: Peer,
         pinned: Option<Arc<ServiceKey>>,
         meters: Arc<Meters>,
+        slot: Arc<Slot>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
         meters.connections.fetch_add(1, Relaxed);
-        Self { peer, is_uploading: Arc::default(), pinned, meters, _permit: permit }
+        Self { peer, slot, is_uploading: Arc::default(), pinned, meters, _permit: permit }
     }
 }
 

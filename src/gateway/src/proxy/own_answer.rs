@@ -33,7 +33,10 @@ impl OwnAnswer {
                 );
                 Self::refusal(StatusCode::PAYLOAD_TOO_LARGE, detail)
             }
-            BodyError::Stalled => Self::refusal(StatusCode::REQUEST_TIMEOUT, error.to_string()),
+            BodyError::NoRoom => Self::refusal(StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
+            BodyError::Stalled | BodyError::TooSlow => {
+                Self::refusal(StatusCode::REQUEST_TIMEOUT, error.to_string())
+            }
             BodyError::BrokenOff => Self::refusal(StatusCode::BAD_REQUEST, error.to_string()),
         }
     }

@@ -21,20 +21,24 @@ use super::{
     inbound::Inbound,
     own_answer::OwnAnswer,
     stages::{
-        acme_challenge, attempts, conditional, host, https_redirect, keep_alive, logging,
-        own_response, relay, request_body, rewrite, routing, tunnel, user, validation,
+        acme_challenge, attempts, client, conditional, host, https_redirect, keep_alive, logging,
+        own_response, relay, request_body, response_buffer, rewrite, routing, tunnel, user,
+        validation,
     },
     state::Proxy,
 };
+use crate::capacity::slot::Slot;
 
 impl Proxy {
-    /// Answers one request of a client.
+    /// Answers one request of a client. `slot` is that of its HTTP/2 stream, or of its connection.
     pub async fn answer(
         &self,
         mut request: Request<Incoming>,
         inbound: &Arc<Inbound>,
+        slot: &Arc<Slot>,
     ) -> ProxyResponse {
         let mut exchange = Exchange::new(self, inbound, request.version());
+        exchange.slot = slot;
         arrive(&mut exchange, &mut request);
 
         let outcome = match admit(&mut exchange, request).await {
@@ -56,6 +60,7 @@ impl Proxy {
 
 /// Takes from the request what later stages need. These stages cannot stop the request.
 fn arrive(exchange: &mut Exchange<'_>, request: &mut Request<Incoming>) {
+    client::identify(exchange, request);
     logging::begin(exchange, request);
     keep_alive::note_arrived(exchange, request);
     user::identify(exchange, request);
@@ -74,13 +79,13 @@ async fn admit(
     validation::check(exchange, &request)?;
 
     let service = routing::find_service(exchange, &request, host)?;
+    client::charge(exchange, &service.key);
     request_body::check_length(exchange, &request)?;
     tunnel::note_wanted(exchange, &mut request);
 
     let (mut outgoing, body) = rewrite::for_instance(exchange, request, host);
     tunnel::offer(exchange, &mut outgoing);
-    request_body::receive(exchange, &mut outgoing, body).await?;
-    logging::note_client(exchange, &outgoing);
+    request_body::receive(exchange, &service, &mut outgoing, body).await?;
 
     Ok(Routed { service, outgoing })
 }
@@ -94,7 +99,10 @@ async fn forward(
 
     match tunnel::accepted(exchange, &answered.response) {
         Some(upgrade) => Ok(tunnel::open(exchange, upgrade, answered)),
-        None => Ok(relay::pass_on(exchange, answered)),
+        None => {
+            let response = relay::pass_on(exchange, answered);
+            Ok(response_buffer::apply(exchange, routed, response))
+        }
     }
 }
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use crate::{
+    capacity::Capacity,
     certificates::Certificates,
-    config::Limits,
+    config::{Limits, trust::Trust},
     routes::table::TableHandle,
     telemetry::{access_log::AccessLog, measure::Meters},
     transport::{upgrade::Tunnels, upstream::Upstream},
@@ -16,7 +17,8 @@ use swell_values::service::ServiceKey;
 pub struct Proxy {
     pub table: TableHandle,
     pub limits: Limits,
-    pub trust_forwarded: bool,
+    pub trust: Trust,
+    pub capacity: Arc<Capacity>,
     pub meters: Arc<Meters>,
     pub upstream: Upstream,
     pub tunnels: Tunnels,

@@ -18,6 +18,8 @@ use super::{
     state::{Https, Proxy},
 };
 use crate::{
+    GatewayConfig,
+    capacity::{Capacity, slot::Slot},
     config::{Limits, hosts::Hosts},
     protocol::headers::{Host, Peer},
     routes::table::TableHandle,
@@ -41,13 +43,22 @@ impl Fixture {
         Self::with_client("127.0.0.1:5000")
     }
 
+    /// A connection from 10.0.0.1, in the trusted network 10.0.0.0/8.
+    pub fn behind_proxy() -> Self {
+        let mut fixture = Self::with_client("10.0.0.1:5000");
+        fixture.proxy.trust.networks.push("10.0.0.0/8".to_owned().try_into().unwrap());
+        Arc::get_mut(&mut fixture.inbound).unwrap().peer.is_trusted = true;
+        fixture
+    }
+
     pub fn with_client(address: &str) -> Self {
         let meters = Arc::<Meters>::default();
         let hosts = Hosts { all_environments: true, ..Hosts::default() };
         let proxy = Proxy {
             table: TableHandle::new(Default::default(), hosts, Arc::clone(&meters)),
             limits: Limits::default(),
-            trust_forwarded: false,
+            trust: Default::default(),
+            capacity: Capacity::new(&GatewayConfig::default()),
             meters: Arc::clone(&meters),
             upstream: Upstream::new(Limits::default(), 1),
             tunnels: Tunnels::default(),
@@ -56,8 +67,9 @@ impl Fixture {
         };
 
         let peer = Peer::new(address.parse().unwrap(), false);
+        let slot = Slot::new(peer.ip);
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        Self { proxy, inbound: Arc::new(Inbound::new(peer, None, meters, permit)) }
+        Self { proxy, inbound: Arc::new(Inbound::new(peer, None, meters, slot, permit)) }
     }
 
     /// An HTTP/1.1 exchange that no stage has seen.

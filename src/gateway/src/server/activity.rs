@@ -14,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
+use super::streams::OpenStream;
 use crate::{clock::now_ms, protocol::body::BoxError, transport::response_body::ResponseBody};
 
 /// The requests of one connection.
@@ -64,9 +65,9 @@ pub struct OpenRequest {
 
 impl OpenRequest {
     /// Wraps the response body, once the response headers are ready.
-    pub fn answer(mut self, body: ResponseBody) -> CountedBody {
+    pub fn answer(mut self, body: ResponseBody, stream: OpenStream) -> CountedBody {
         self.set_working(false);
-        CountedBody { body, request: self }
+        CountedBody { body, request: self, stream }
     }
 
     fn set_working(&mut self, is_working: bool) {
@@ -93,6 +94,7 @@ impl Drop for OpenRequest {
 pub struct CountedBody {
     body: ResponseBody,
     request: OpenRequest,
+    stream: OpenStream,
 }
 
 impl Body for CountedBody {
@@ -105,7 +107,7 @@ impl Body for CountedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let next = Pin::new(&mut self.body).poll_frame(cx);
         self.request.set_working(next.is_pending());
-        next
+        next.map_ok(|frame| frame.map_data(|data| self.stream.track(data)))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -12,6 +12,7 @@ use std::{
 use hyper::{Method, Response, StatusCode};
 
 use crate::{
+    capacity::Capacity,
     certificates::{Certificates, Status},
     clock::now_ms,
     proxy::problem::{problem, text},
@@ -31,6 +32,7 @@ use swell_wire::{
 pub struct Admin {
     pub table: TableHandle,
     pub meters: Arc<Meters>,
+    pub capacity: Arc<Capacity>,
     pub certificates: Arc<Certificates>,
     pub access_log: Option<AccessLog>,
     /// Set once the gateway takes no new connections.
@@ -95,6 +97,7 @@ impl Admin {
             self.access_log.as_ref().map_or(0, AccessLog::dropped) as f64,
         );
         add_requests(&mut out, &self.meters);
+        add_budgets(&mut out, &self.capacity);
         add_services(&mut out, &table);
         for Status { source, not_after, has_problem } in self.certificates.statuses() {
             out.add(&metrics::CERTIFICATE_EXPIRY_SECONDS, &[&source], (not_after.0 / 1000) as f64);
@@ -116,6 +119,14 @@ fn without_secrets(table: &RouteTable) -> RouteTable {
         (key.clone(), route)
     });
     RouteTable::new(table.state_version, services)
+}
+
+fn add_budgets(out: &mut Scrape, capacity: &Capacity) {
+    for budget in capacity.budgets() {
+        out.add(&metrics::BUDGET_USED, &[&budget.name], budget.used() as f64);
+        out.add(&metrics::BUDGET_LIMIT, &[&budget.name], budget.limit as f64);
+        out.add(&metrics::EVICTIONS, &[&budget.name], budget.evictions.load(Relaxed) as f64);
+    }
 }
 
 fn add_requests(out: &mut Scrape, meters: &Meters) {

@@ -9,7 +9,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
+    rt::{TokioIo, TokioTimer},
     server::graceful::Watcher,
 };
 use tokio::{
@@ -22,13 +22,32 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use super::activity::Activity;
+use super::{
+    activity::Activity,
+    streams::{OpenStream, StreamExecutor},
+};
 use crate::{
-    protocol::{body::BoxError, closing::Lingering, headers::Peer},
+    capacity::slot::Slot,
+    protocol::{body::BoxError, closing::Lingering, headers::Peer, proxy_header},
     proxy::{Inbound, Proxy},
 };
 use swell_system::sockets::{Speaks, prepare, speaks};
 use swell_values::service::ServiceKey;
+
+/// The most request data that an HTTP/2 connection can make the gateway hold unread. A stream gets
+/// half, so that one stalled stream does not block the others.
+const HTTP2_WINDOW_BYTES: u32 = 1 << 20;
+
+/// The response data that is queued for one HTTP/2 stream before its body has to wait.
+const HTTP2_QUEUE_BYTES: usize = 32 << 10;
+
+/// A connection that a listener has accepted.
+pub struct Accepted {
+    pub stream: std::net::TcpStream,
+    pub address: SocketAddr,
+    /// Held until the connection is closed.
+    pub permit: OwnedSemaphorePermit,
+}
 
 /// The settings in which listeners differ.
 #[derive(Clone)]
@@ -44,48 +63,87 @@ pub struct Front {
     proxy: Arc<Proxy>,
     entrance: Entrance,
     http1: http1::Builder,
-    http2: http2::Builder<TokioExecutor>,
 }
 
 impl Front {
     pub fn new(runtime: Handle, proxy: Arc<Proxy>, entrance: Entrance) -> Self {
         let mut http1 = http1::Builder::new();
-        let mut http2 = http2::Builder::new(TokioExecutor::new());
         let limits = &proxy.limits;
         http1
             .timer(TokioTimer::new())
             .header_read_timeout(limits.header_read_timeout.as_duration())
             .max_headers(limits.headers_max)
             .max_buf_size(limits.header_bytes_max.0 as usize);
-        http2
-            .timer(TokioTimer::new())
-            .keep_alive_interval(limits.header_read_timeout.as_duration())
-            .max_concurrent_streams(limits.http2_streams_max)
-            .max_header_list_size(u32::try_from(limits.header_bytes_max.0).unwrap_or(u32::MAX));
-        Self { runtime, proxy, entrance, http1, http2 }
+        Self { runtime, proxy, entrance, http1 }
     }
 
-    /// Counts a connection from `peer`, which holds `permit` until it ends.
-    pub fn inbound(&self, peer: SocketAddr, permit: OwnedSemaphorePermit) -> Inbound {
-        Inbound::new(
-            Peer::new(peer, self.entrance.tls.is_some()),
-            self.entrance.service.clone(),
-            Arc::clone(&self.proxy.meters),
-            permit,
-        )
-    }
-
-    /// Serves a connection. If it has not begun a request when `stop` fires, it is closed, since
-    /// nothing is in flight. A stopping gateway waits until `_graceful` is dropped.
+    /// Serves a connection until it ends or is evicted. If it has not begun a request when `stop`
+    /// fires, it is closed. A stopping gateway waits until `_graceful` is dropped.
     pub async fn serve(
         &self,
-        stream: std::net::TcpStream,
-        inbound: Arc<Inbound>,
+        accepted: Accepted,
         _graceful: Watcher,
         stop: &CancellationToken,
     ) -> Result<(), BoxError> {
-        let stream = TcpStream::from_std(stream)?;
+        let connections = &self.proxy.capacity.connections;
+        let slot = Slot::new(accepted.address.ip());
+        slot.register(connections);
+
+        let serving = pin!(self.serve_in(Arc::clone(&slot), accepted, stop));
+        slot.hold(connections, serving).await.unwrap_or(Ok(()))
+    }
+
+    async fn serve_in(
+        &self,
+        slot: Arc<Slot>,
+        accepted: Accepted,
+        stop: &CancellationToken,
+    ) -> Result<(), BoxError> {
+        let mut stream = TcpStream::from_std(accepted.stream)?;
         prepare(&stream, self.proxy.limits.idle())?;
+        let identifying = self.identify(&mut stream, accepted.address, &slot);
+        let Some(peer) = stop.run_until_cancelled(identifying).await.transpose()? else {
+            return Ok(());
+        };
+
+        let pinned = self.entrance.service.clone();
+        let meters = Arc::clone(&self.proxy.meters);
+        let inbound = Arc::new(Inbound::new(peer, pinned, meters, slot, accepted.permit));
+        self.negotiate(stream, inbound, stop).await
+    }
+
+    /// Finds out who is at the other end. With the PROXY protocol, that is the balancer's client.
+    async fn identify(
+        &self,
+        stream: &mut TcpStream,
+        mut address: SocketAddr,
+        slot: &Arc<Slot>,
+    ) -> Result<Peer, BoxError> {
+        let trust = &self.proxy.trust;
+        let is_secure = self.entrance.tls.is_some();
+        if trust.proxy_protocol && trust.lists(address.ip()) {
+            let limit = self.proxy.limits.header_read_timeout.as_duration();
+            let Some(client) = timeout(limit, proxy_header::read(stream)).await?? else {
+                // The requests may come from anybody, so their fields are not believed.
+                return Ok(Peer::new(address, is_secure));
+            };
+            address.set_ip(client);
+            slot.assign(client, None);
+            slot.register(&self.proxy.capacity.connections);
+        }
+
+        let mut peer = Peer::new(address, is_secure);
+        peer.is_trusted = trust.believes(peer.ip);
+        Ok(peer)
+    }
+
+    /// Settles TLS and the version of HTTP, and then serves requests.
+    async fn negotiate(
+        &self,
+        stream: TcpStream,
+        inbound: Arc<Inbound>,
+        stop: &CancellationToken,
+    ) -> Result<(), BoxError> {
         let limit = self.proxy.limits.header_read_timeout.as_duration();
         let Some(tls) = &self.entrance.tls else {
             let Some(version) = stop.run_until_cancelled(speaks(&stream, limit)).await else {
@@ -125,7 +183,7 @@ impl Front {
         let service = service_fn(move |request: Request<Incoming>| {
             let proxy = Arc::clone(&self.proxy);
             let inbound = Arc::clone(&inbound);
-            async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await) }
+            async move { Ok::<_, Infallible>(proxy.answer(request, &inbound, &inbound.slot).await) }
         });
         let mut connection =
             pin!(self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades());
@@ -134,6 +192,21 @@ impl Front {
         }
         connection.as_mut().graceful_shutdown();
         Ok(connection.await?)
+    }
+
+    fn http2(&self, inbound: Arc<Inbound>) -> http2::Builder<StreamExecutor> {
+        let limits = &self.proxy.limits;
+        let mut http2 =
+            http2::Builder::new(StreamExecutor { proxy: Arc::clone(&self.proxy), inbound });
+        http2
+            .timer(TokioTimer::new())
+            .keep_alive_interval(limits.header_read_timeout.as_duration())
+            .initial_connection_window_size(HTTP2_WINDOW_BYTES)
+            .initial_stream_window_size(HTTP2_WINDOW_BYTES / 2)
+            .max_send_buf_size(HTTP2_QUEUE_BYTES)
+            .max_concurrent_streams(limits.http2_streams_max)
+            .max_header_list_size(u32::try_from(limits.header_bytes_max.0).unwrap_or(u32::MAX));
+        http2
     }
 
     /// Serves an HTTP/2 connection. Sends GOAWAY when `stop` fires or the connection is unused, and
@@ -150,13 +223,14 @@ impl Front {
             let inbound = Arc::clone(&inbound);
             let open = activity.begin();
             async move {
-                Ok::<_, Infallible>(
-                    proxy.answer(request, &inbound).await.map(|body| open.answer(body)),
-                )
+                let stream = OpenStream::current();
+                let response = proxy.answer(request, &inbound, &stream.slot).await;
+                Ok::<_, Infallible>(response.map(|body| open.answer(body, stream)))
             }
         });
 
-        let mut connection = pin!(self.http2.serve_connection(TokioIo::new(stream), service));
+        let http2 = self.http2(Arc::clone(&inbound));
+        let mut connection = pin!(http2.serve_connection(TokioIo::new(stream), service));
         let idle = self.proxy.limits.idle();
         tokio::select! {
             ended = &mut connection => return Ok(ended?),

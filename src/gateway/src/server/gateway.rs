@@ -25,6 +25,7 @@ use super::{
     workers::Workers,
 };
 use crate::{
+    capacity::Capacity,
     certificates::{Certificates, keeper::Keeper},
     config::GatewayConfig,
     instances::balance::Place,
@@ -36,6 +37,9 @@ use crate::{
 };
 use swell_values::ids::GatewayId;
 use swell_wire::desired::StateVersion;
+
+/// Connections that each listener may accept beyond the limit, while evicted ones are closing.
+const CLOSING_MAX: usize = 64;
 
 /// A gateway whose addresses are bound. It answers requests once `run` is called.
 pub struct Gateway {
@@ -53,6 +57,7 @@ pub struct Gateway {
     /// State version of the table on the disk, if there is one.
     saved: watch::Sender<Option<StateVersion>>,
     meters: Arc<Meters>,
+    capacity: Arc<Capacity>,
     workers: Workers,
 }
 
@@ -105,6 +110,8 @@ impl Gateway {
             Some(address) => Some(listen(address)?),
             None => None,
         };
+        check_buffer_dir(&config)?;
+        let capacity = Capacity::new(&config);
         let workers = Workers::start().await.map_err(GatewayError::Threads)?;
 
         Ok(Self {
@@ -119,6 +126,7 @@ impl Gateway {
             unsaved,
             saved: on_disk,
             meters,
+            capacity,
             workers,
         })
     }
@@ -158,6 +166,7 @@ impl Gateway {
             let admin = Admin {
                 table: self.table.clone(),
                 meters: self.meters,
+                capacity: self.capacity,
                 certificates: self.certificates,
                 access_log: self.access_log,
                 stopping: Arc::clone(&stopping),
@@ -214,7 +223,8 @@ impl Gateway {
             .iter()
             .map(|runtime| (runtime.clone(), self.start_proxy(runtime, tunnels)))
             .collect();
-        let permits = Arc::new(Semaphore::new(self.config.limits.connections_max));
+        let open_max = self.config.limits.connections_max + CLOSING_MAX * self.listeners.len();
+        let permits = Arc::new(Semaphore::new(open_max));
         let drain_timeout = self.config.limits.drain_timeout.as_duration();
 
         let mut accepting = JoinSet::new();
@@ -235,7 +245,8 @@ impl Gateway {
         Arc::new(Proxy {
             table: self.table.clone(),
             limits: self.config.limits.clone(),
-            trust_forwarded: self.config.trust_forwarded,
+            trust: self.config.trust(),
+            capacity: Arc::clone(&self.capacity),
             meters: Arc::clone(&self.meters),
             upstream,
             tunnels: tunnels.clone(),
@@ -259,6 +270,18 @@ impl Gateway {
                 port: bound.address.port(),
             })
             .collect()
+    }
+}
+
+fn check_buffer_dir(config: &GatewayConfig) -> Result<(), GatewayError> {
+    let Some(dir) = &config.buffer_dir else { return Ok(()) };
+    match tempfile::tempfile_in(dir) {
+        // A full disk must not keep the gateway from serving small requests.
+        Err(error) if error.kind() != std::io::ErrorKind::StorageFull => {
+            let message = format!("failed to write in `buffer_dir` {}: {error}", dir.display());
+            Err(GatewayError::Configured(message))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     admin::Admin,
     error::GatewayError,
-    front::{Entrance, Front},
+    front::{Accepted, Entrance, Front},
 };
 use crate::{certificates::Certificates, config::GatewayConfig};
 use swell_security::site;
@@ -136,11 +136,11 @@ pub async fn accept(
         let front = Arc::clone(least_used);
         let watcher = graceful.watcher();
         let stop = closing.clone();
-        let inbound = front.inbound(peer, permit);
+        let accepted = Accepted { stream, address: peer, permit };
         closes_at = Instant::now() + FIRST_REQUEST_WITHIN;
 
         let serve = async move {
-            if let Err(error) = front.serve(stream, Arc::new(inbound), watcher, &stop).await {
+            if let Err(error) = front.serve(accepted, watcher, &stop).await {
                 tracing::debug!(%peer, %error, "connection broke");
             }
         };

@@ -7,4 +7,5 @@ pub mod error;
 mod front;
 pub mod gateway;
 mod listen;
+mod streams;
 mod workers;

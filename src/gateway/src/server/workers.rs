@@ -12,6 +12,9 @@ use tokio_util::{
     task::TaskTracker,
 };
 
+/// Maximum threads that read and write buffer files for each worker.
+const DISK_THREADS: usize = 4;
+
 /// Running threads. When this is dropped, they drop their tasks and end.
 #[derive(Debug)]
 pub struct Workers {
@@ -59,7 +62,7 @@ impl Workers {
 }
 
 fn work(started: oneshot::Sender<io::Result<Handle>>, stop: &CancellationToken) {
-    match Builder::new_current_thread().enable_all().build() {
+    match Builder::new_current_thread().max_blocking_threads(DISK_THREADS).enable_all().build() {
         Ok(runtime) => {
             if started.send(Ok(runtime.handle().clone())).is_ok() {
                 runtime.block_on(stop.cancelled());

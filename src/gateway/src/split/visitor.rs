@@ -11,8 +11,6 @@ use swell_analysis::User;
 use swell_pipeline_file::Sticky;
 use swell_records::rollout::PREVIEW_HEADER;
 
-use crate::protocol::headers;
-
 /// The cookie that identifies a user when the pipeline file names nothing else.
 const USER_COOKIE: &str = "swell_user";
 
@@ -44,6 +42,8 @@ impl IdSource {
 /// The sender of one request. It stays the same user through all attempts.
 #[derive(Debug, Default)]
 pub struct Visitor {
+    /// The user's address, behind any trusted proxies.
+    pub address: Option<IpAddr>,
     preview: Option<HeaderValue>,
     /// The value of the cookie that the answer will set.
     new_cookie: Option<String>,
@@ -82,7 +82,7 @@ impl Visitor {
             IdSource::Header(name) => {
                 headers.get(name).map(HeaderValue::as_bytes).filter(|id| !id.is_empty()).map(hash)
             }
-            IdSource::Address => headers::client_address(headers).map(|address| match address {
+            IdSource::Address => self.address.map(|address| match address {
                 IpAddr::V4(address) => hash(&address.octets()),
                 IpAddr::V6(address) => hash(&address.octets()),
             }),

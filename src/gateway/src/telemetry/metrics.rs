@@ -6,6 +6,12 @@ swell_system::declare_metrics! {
         "The index of the Raft log entry from which the current routes were derived.";
     CONNECTIONS: GAUGE "swell_gateway_connections" []
         "The number of open connections from clients.";
+    BUDGET_USED: GAUGE "swell_gateway_budget_used" ["budget"]
+        "How much of a budget clients hold. `connections` and `streams` are counts, and `memory` and `disk` are bytes.";
+    BUDGET_LIMIT: GAUGE "swell_gateway_budget_limit" ["budget"]
+        "The size of the budget.";
+    EVICTIONS: COUNTER "swell_gateway_evictions_total" ["budget"]
+        "The number of connections, streams or bodies that were dropped because the budget was full.";
     RETRIES: COUNTER "swell_gateway_retries_total" []
         "The number of times that the gateway retried a request.";
     OWN_ANSWERS: COUNTER "swell_gateway_own_answers_total" ["status"]

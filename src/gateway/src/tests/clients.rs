@@ -124,6 +124,7 @@ async fn http2_client_that_reads_no_answer_lets_go_of_the_instance() {
     let large = Upstream::start(|_| async { reply(vec![0; 16 << 20]) }).await;
     let mut config = config();
     config.limits.idle_timeout = Millis(2000);
+    config.limits.response_buffer_max.0 = 1 << 20;
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[large.address])).unwrap();
     let (mut sender, _connection) = connect(&gateway, 1).await;

@@ -1,7 +1,9 @@
 //! Carries requests to instances, and their responses and tunnels back. These modules never choose
 //! an instance, and never decide about a retry.
 
+pub mod grpc_probe;
 pub mod outgoing;
+pub mod read_ahead;
 pub mod response_body;
 pub mod upgrade;
 pub mod upstream;

@@ -10,7 +10,10 @@ use hyper::{
 
 use crate::{
     instances::{endpoint::Endpoint, retry::BodyLeft},
-    protocol::body::{BodyError, ClientBody, RequestBody},
+    protocol::{
+        body::{BodyError, ClientBody, RequestBody},
+        stored_body::{Replay, StoredBody},
+    },
 };
 
 /// A request that is ready to be sent to an instance.
@@ -75,7 +78,9 @@ impl Outgoing {
 #[derive(Debug)]
 pub enum OutgoingBody {
     Empty,
+    /// A short body that arrived in one piece.
     Buffered(Bytes),
+    Stored(Arc<StoredBody>),
     Streamed(Arc<ClientBody>),
 }
 
@@ -84,6 +89,7 @@ impl OutgoingBody {
         match self {
             Self::Empty => RequestBody::Empty,
             Self::Buffered(bytes) => RequestBody::Buffered(Some(bytes.clone())),
+            Self::Stored(body) => RequestBody::Stored(Box::new(Replay::new(Arc::clone(body)))),
             Self::Streamed(source) => RequestBody::streamed(Arc::clone(source)),
         }
     }
@@ -104,6 +110,29 @@ impl OutgoingBody {
 
     /// Why the client's body ended early, if it did.
     pub fn failure(&self) -> Option<BodyError> {
-        self.upload()?.failure()
+        match self {
+            Self::Empty | Self::Buffered(_) => None,
+            Self::Stored(body) => body.is_lost().then_some(BodyError::NoRoom),
+            Self::Streamed(source) => source.failure(),
+        }
+    }
+
+    /// The start of the response timeout, for a body that takes time to send.
+    pub fn sent_ms(&self) -> Option<u64> {
+        match self {
+            Self::Empty | Self::Buffered(_) => None,
+            Self::Stored(body) => Some(body.sent_ms()),
+            Self::Streamed(source) => Some(source.sent_ms()),
+        }
+    }
+
+    /// The length of the body, if it need not be sent in chunks.
+    pub fn content_length(&self) -> Option<u64> {
+        match self {
+            Self::Empty => Some(0),
+            Self::Buffered(bytes) => Some(bytes.len() as u64),
+            Self::Stored(body) => body.content_length(),
+            Self::Streamed(_) => None,
+        }
     }
 }

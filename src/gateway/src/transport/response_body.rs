@@ -10,6 +10,7 @@ use std::{
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
+use super::read_ahead::ReadAhead;
 use crate::{
     instances::endpoint::InFlight,
     protocol::body::{BodyError, BoxError, Idle},
@@ -23,6 +24,8 @@ pub enum ResponseBody {
     Own(Option<Bytes>),
     /// An instance's body, forwarded as it arrives.
     Passed(Box<Passed>),
+    /// An instance's body, read ahead of the client.
+    Buffered(ReadAhead),
 }
 
 /// State of [`ResponseBody::Passed`].
@@ -59,6 +62,7 @@ impl Body for ResponseBody {
                 return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
             }
             Self::Passed(passed) => passed,
+            Self::Buffered(body) => return body.poll_frame(cx),
         };
         let Poll::Ready(next) = Pin::new(&mut passed.body).poll_frame(cx) else {
             ready!(passed.idle.poll(cx));
@@ -76,6 +80,7 @@ impl Body for ResponseBody {
         match self {
             Self::Own(bytes) => bytes.is_none(),
             Self::Passed(passed) => passed.body.is_end_stream(),
+            Self::Buffered(body) => body.is_finished(),
         }
     }
 
@@ -85,6 +90,7 @@ impl Body for ResponseBody {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
             }
             Self::Passed(passed) => passed.body.size_hint(),
+            Self::Buffered(body) => body.size_hint(),
         }
     }
 }

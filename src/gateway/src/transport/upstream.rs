@@ -34,6 +34,9 @@ use swell_system::sockets::prepare;
 /// Maximum number of header fields in an instance's response.
 const ANSWER_HEADERS_MAX: usize = 256;
 
+/// Size of a connection's buffers. It also limits the headers of a response.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+
 /// Minimum interval between scans for expired idle connections.
 const SWEEP_EVERY_MIN: Duration = Duration::from_millis(100);
 
@@ -177,6 +180,7 @@ impl Upstream {
         prepare(&stream, self.limits.idle())?;
         let handshake = http1::Builder::new()
             .max_headers(ANSWER_HEADERS_MAX)
+            .max_buf_size(BUFFER_BYTES_MAX)
             .handshake(TokioIo::new(Answerable(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         // The task's result can be ignored, because its errors also reach the affected request or
@@ -201,7 +205,7 @@ impl Upstream {
                 () = &mut deadline => {}
             }
             let due_ms =
-                body.upload().map_or(0, |upload| upload.sent_ms() + self.limits.response_timeout.0);
+                body.sent_ms().map_or(0, |sent_ms| sent_ms + self.limits.response_timeout.0);
             match due_ms.saturating_sub(now_ms()) {
                 0 => return Err(Failure::TimedOut),
                 left_ms => deadline.as_mut().reset(Instant::now() + Duration::from_millis(left_ms)),

@@ -29,7 +29,7 @@ fn secure_location<B>(
     let listener =
         proxy.https.redirects.iter().find(|listener| listener.pinned == inbound.pinned)?;
     let is_secure = inbound.peer.is_secure
-        || proxy.trust_forwarded && headers::is_forwarded_https(request.headers());
+        || inbound.peer.is_trusted && headers::is_forwarded_https(request.headers());
 
     // Never redirect a challenge. A service may answer the challenges of its own order, for
     // example one that renews a certificate file.
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn https_at_a_trusted_load_balancer_is_not_redirected() {
         let mut fixture = redirecting_to(443);
-        fixture.proxy.trust_forwarded = true;
+        fixture.inbound = Fixture::behind_proxy().inbound;
         assert_eq!(ask(&fixture, "shop.example", "/"), Ok(()));
     }
 }

@@ -3,25 +3,14 @@
 use hyper::Request;
 
 use crate::{
-    protocol::headers,
     proxy::exchange::{Exchange, ProxyResponse},
     telemetry::access_log::Line,
-    transport::outgoing::Outgoing,
 };
 
 /// Starts the line, and the clock for its duration.
 pub fn begin<B>(exchange: &mut Exchange<'_>, request: &Request<B>) {
     if exchange.proxy.access_log.is_some() {
-        exchange.log_line = Some(Box::new(Line::begin(request, exchange.inbound.peer.ip)));
-    }
-}
-
-/// Replaces the peer's address with the one that a trusted load balancer has reported.
-pub fn note_client(exchange: &mut Exchange<'_>, outgoing: &Outgoing) {
-    if let Some(line) = &mut exchange.log_line
-        && let Some(client) = headers::client_address(&outgoing.headers)
-    {
-        line.client = client;
+        exchange.log_line = Some(Box::new(Line::begin(request, exchange.client)));
     }
 }
 
@@ -40,11 +29,9 @@ pub fn finish(exchange: &mut Exchange<'_>, response: &ProxyResponse) {
 
 #[cfg(test)]
 mod tests {
-    use hyper::Method;
-
     use super::*;
     use crate::{
-        proxy::testing::{Fixture, bare_outgoing, get},
+        proxy::testing::{Fixture, get},
         telemetry::access_log::AccessLog,
     };
 
@@ -61,11 +48,9 @@ mod tests {
         let mut fixture = Fixture::local();
         fixture.proxy.access_log = Some(AccessLog::open("-".into()).unwrap());
         let mut exchange = fixture.exchange();
-        let mut outgoing = bare_outgoing(Method::GET);
-        outgoing.headers.insert("x-forwarded-for", "192.0.2.7, 127.0.0.1".parse().unwrap());
+        exchange.client = [192, 0, 2, 7].into();
 
         begin(&mut exchange, &get("/", &[]));
-        note_client(&mut exchange, &outgoing);
         assert_eq!(exchange.log_line.unwrap().client.to_string(), "192.0.2.7");
     }
 }

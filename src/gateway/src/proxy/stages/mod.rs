@@ -3,6 +3,7 @@
 
 pub mod acme_challenge;
 pub mod attempts;
+pub mod client;
 pub mod conditional;
 pub mod host;
 pub mod https_redirect;
@@ -11,6 +12,7 @@ pub mod logging;
 pub mod own_response;
 pub mod relay;
 pub mod request_body;
+pub mod response_buffer;
 pub mod rewrite;
 pub mod routing;
 pub mod tunnel;

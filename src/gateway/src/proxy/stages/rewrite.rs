@@ -16,13 +16,7 @@ pub fn for_instance<B>(
 ) -> (Outgoing, B) {
     let (mut parts, body) = request.into_parts();
     let is_grpc = parts.version == Version::HTTP_2 && headers::is_grpc(&parts.headers);
-    headers::prepare_request(
-        &mut parts.headers,
-        parts.version,
-        &exchange.inbound.peer,
-        host,
-        exchange.proxy.trust_forwarded,
-    );
+    headers::prepare_request(&mut parts.headers, parts.version, &exchange.inbound.peer, host);
 
     let outgoing = Outgoing {
         method: parts.method,

@@ -44,8 +44,12 @@ pub fn open(exchange: &Exchange<'_>, upgrade: Upgrade, answered: Answered) -> Pr
     let instance_side = hyper::upgrade::on(&mut response);
     let idle = exchange.proxy.limits.idle();
     // The request and the client's connection stay counted until the tunnel ends.
-    let guards = (in_flight, Arc::clone(exchange.inbound));
-    exchange.proxy.tunnels.spawn(upgrade::tunnel(upgrade.client_side, instance_side, idle, guards));
+    let tunnel = Box::pin(upgrade::tunnel(upgrade.client_side, instance_side, idle, in_flight));
+    let inbound = Arc::clone(exchange.inbound);
+    let connections = Arc::clone(&exchange.proxy.capacity.connections);
+    exchange.proxy.tunnels.spawn(async move {
+        inbound.slot.hold(&connections, tunnel).await;
+    });
 
     let fields = response.headers_mut();
     let protocol = fields.get(header::UPGRADE).cloned();

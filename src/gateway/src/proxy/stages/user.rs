@@ -10,6 +10,7 @@ use crate::{
 /// Takes the testers' token out of the request.
 pub fn identify<B>(exchange: &mut Exchange<'_>, request: &mut Request<B>) {
     exchange.visitor = Visitor::take_from(request.headers_mut());
+    exchange.visitor.address = Some(exchange.client);
 }
 
 /// Sets a new user's cookie, and keeps a tester's response out of caches.
