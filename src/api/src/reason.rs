@@ -377,6 +377,11 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
         Evidence::Task { .. } => "the migration of this build has run here before".to_owned(),
         Evidence::Traffic(traffic) => judgment::traffic(traffic, compared),
         Evidence::Fuse(fuse) => judgment::fuse(fuse, compared),
+        Evidence::BothReleasesFail { service, old } => format!(
+            "service {service} fails in both releases: {} fails its probes too, on {}",
+            compared.old,
+            targets(old)
+        ),
         Evidence::GatewaysSilent { names, count } => judgment::silent_gateways(names, *count),
         Evidence::Http { path, requests, failed, success, last_failure } => judgment::http(
             path,

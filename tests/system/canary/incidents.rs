@@ -1,7 +1,7 @@
 //! Tests what the person on call does around a canary, and what happens to its machines meanwhile.
 
-use super::shop::{GOOD, Shop, assert_all_get, users};
-use crate::harness::{Client, require_root};
+use super::shop::{GOOD, Shop, assert_all_get, instances, users};
+use crate::{harness::{Client, require_root}, traffic::ask};
 
 /// A bake that no test waits for.
 const LONG_BAKE: &str = "bake = '1h'";
@@ -40,10 +40,37 @@ fn abort_holds_pushes_through_an_urgent_fix_until_a_person_lifts_the_hold() {
     assert_eq!(users.stop().failures, Vec::<String>::new());
 }
 
+#[test]
+fn rollout_pauses_while_both_releases_fail_their_probes() {
+    require_root();
+    let (dev, mut shop) = Shop::on_targets(2);
+    shop.push(&dev, GOOD, LONG_BAKE);
+    wait_for(&shop, &dev, "bake");
+    let mut all = instances(&dev);
+    all.sort();
+    let answer_probes_with = |status: u16| {
+        for (_, address) in &all {
+            ask(*address, "shop", &format!("/probe/{status}")).unwrap();
+        }
+    };
+
+    answer_probes_with(503);
+    wait_for(&shop, &dev, "paused");
+    let why = dev.ok(&["why", "r2"]);
+    assert!(why.contains("fails in both releases: shop@1 fails its probes too"), "{why}");
+
+    answer_probes_with(200);
+    dev.wait_until("both releases recover", |dev| instances(dev).len() == all.len());
+    dev.ok(&["resume", "r2"]);
+    wait_for(&shop, &dev, "bake");
+    dev.ok(&["promote", "r2", "--all", "--why=the outage is over"]);
+    assert_eq!(shop.ended(&dev)["state"], "deployed");
+}
+
 mod full {
     use std::{io::Write as _, net::TcpStream};
 
-    use super::{super::shop::instances, *};
+    use super::*;
 
     #[test]
     fn hung_instances_of_both_releases_are_restarted_during_a_paused_rollout() {

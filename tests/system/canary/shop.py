@@ -1,4 +1,4 @@
-"""A web service for the tests of canaries. Its environment says how well it serves; its probe always passes."""
+"""A web service for the tests of canaries. Its environment says how well it serves."""
 
 import os
 import random
@@ -10,6 +10,7 @@ VERSION = os.environ["VERSION"]
 DELAY = float(os.environ["DELAY_MS"]) / 1000
 QUEUE = int(os.environ["QUEUE"])
 failing = float(os.environ["FAILING"])
+probe_status = 200
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -17,7 +18,7 @@ class Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_GET(self):
-        global failing
+        global failing, probe_status
         status, body = 200, f"shop {VERSION}\n"
         if self.path == "/metrics":
             body = f"queue_depth {QUEUE + random.random()}\n"
@@ -25,7 +26,11 @@ class Handler(BaseHTTPRequestHandler):
             failing = 1.0
         elif self.path == "/hang":
             os.kill(os.getpid(), signal.SIGSTOP)
-        elif self.path != "/healthz":
+        elif self.path.startswith("/probe/"):
+            probe_status = int(self.path.removeprefix("/probe/"))
+        elif self.path == "/healthz":
+            status = probe_status
+        else:
             time.sleep(DELAY)
             status = 500 if random.random() < failing else 200
         self.send_response(status)

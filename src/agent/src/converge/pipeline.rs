@@ -583,6 +583,7 @@ impl Pipeline {
                 state: decide::instance_state(&view, instance)?,
                 restarts: instance.restarts,
                 has_data: instance.has_data(),
+fails_probe: decide::fails_probe(&view, instance),
             })
         });
 

@@ -38,7 +38,7 @@ pub use self::view::UNHEALTHY_AFTER_FAILURES;
 pub(crate) use self::{
     capacity::STUCK_AFTER_FAILED_STEPS,
     departure::{departure_of, is_confirmed, unconfirmed},
-    status::{hung_instances, instance_state, is_serving, progress, slow_starter},
+    status::{fails_probe, hung_instances, instance_state, is_serving, progress, slow_starter},
     step::{Fault, Next, Step},
     view::{Desired, Observed, Process, View},
 };

@@ -88,6 +88,14 @@ pub(crate) fn instance_state(view: &View<'_>, instance: &Instance) -> Option<Ins
     })
 }
 
+/// Whether an instance that has answered before failed its last probe.
+pub(crate) fn fails_probe(view: &View<'_>, instance: &Instance) -> bool {
+    match view.process(instance) {
+        Process::Up { passed, failures, .. } => (passed || instance.served) && failures > 0,
+        Process::Down { .. } => false,
+    }
+}
+
 /// Whether every service has a serving instance, of any release. Warm instances do not count.
 pub(crate) fn is_serving(view: &View<'_>) -> bool {
     let serving: BTreeSet<&ServiceName> = (view.journal.instances.iter())

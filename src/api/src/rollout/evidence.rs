@@ -20,6 +20,9 @@ pub enum EvidenceView {
     TargetsFailed { failed: TargetSet },
     /// So many targets are down that no other may be changed.
     TargetsUnavailable { unchanged: TargetSet, unavailable: TargetSet },
+    /// A service of the new release fails, but the old release fails its probes too. `old` has
+    /// some of the targets on which it does.
+    BothReleasesFail { service: String, old: TargetSet },
     /// A person promoted the rollout.
     Promoted { by: String },
     /// A run of a task ended. If `run` is null, the migration had already succeeded earlier.
@@ -60,6 +63,7 @@ impl EvidenceView {
             Evidence::Task { run, name, .. } => {
                 Self::Task { run: run.map(|run| run.to_string()), name }
             }
+Evidence::BothReleasesFail { service, old } => Self::BothReleasesFail { service: service.to_string(), old: old.into() },
             Evidence::Promoted { by, .. } => Self::Promoted { by: by.to_string() },
             Evidence::Traffic(traffic) => {
                 Self::Traffic { watched_ms: traffic.watched.0, shadow: traffic.is_shadow }

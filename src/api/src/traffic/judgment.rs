@@ -253,6 +253,10 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
             Finding::Leaning | Finding::Fine => return None,
         },
         Evidence::Fuse(fuse) => format!("look for the errors of service {} with {logs}", fuse.service),
+        Evidence::BothReleasesFail { .. } => format!(
+            "look for a common cause with {logs}, such as overload or a database that is down; \
+             resume once both releases are healthy"
+        ),
         Evidence::GatewaysSilent { .. } => {
             "start or reconnect the gateway, or remove it with `swell gateway rm NAME`; after a minute away, a bake can pass without it"
                 .to_owned()

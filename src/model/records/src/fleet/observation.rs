@@ -103,6 +103,10 @@ pub struct InstanceObserved {
     /// Whether the instance has had data directories on its target. False until it first starts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_data: bool,
+    /// Whether the instance has answered before, and failed its last probe. `state` changes only
+    /// after several such failures.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fails_probe: bool,
 }
 
 /// The details of a failure on a target, for `swell why`.

@@ -193,6 +193,8 @@ pub enum Evidence {
     /// The batch's deadline has passed, and the targets that are down use up `max_unavailable`, so
     /// no other target can be changed.
     UnavailabilityExhausted { unchanged: TargetSample, unavailable: TargetSample },
+    /// A service of the new release fails, but the old release fails its probes too, on `old`.
+    BothReleasesFail { service: ServiceName, old: TargetSample },
     /// A person promoted the rollout.
     Promoted { by: Principal, why: Option<String> },
     /// What the judge found in users' requests.

@@ -12,6 +12,7 @@ pub mod planning;
 mod regions;
 mod restart_answers;
 pub mod restart_steps;
+mod shared_failure;
 mod stage_clock;
 pub mod stragglers;
 mod warm;

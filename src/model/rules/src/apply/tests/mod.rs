@@ -41,6 +41,7 @@ mod rollback;
 mod rollouts;
 mod scheduling;
 mod selectors;
+mod shared_failures;
 mod splits;
 mod steps;
 mod stragglers;

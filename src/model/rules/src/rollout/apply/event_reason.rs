@@ -69,6 +69,9 @@ impl EventReason for Evidence {
                     .data(DataKey::Traffic, traffic.weight);
                 event.data(DataKey::Requests, new.requests).data(DataKey::Failed, new.errors);
             }
+Evidence::BothReleasesFail { service, .. } => {
+event.data(DataKey::Reason, "both-releases-fail").data(DataKey::Service, service);
+}
             Evidence::Fuse(fuse) => {
                 event
                     .data(DataKey::Reason, "fuse-blown")

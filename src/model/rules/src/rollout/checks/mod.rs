@@ -11,12 +11,13 @@ use std::collections::BTreeMap;
 use swell_records::{
     gate::Gate,
     release::{Release, release_key},
-    rollout::{Deployment, PauseReason, RolloutAction, RolloutHead, Verdict, deployment_key},
+    rollout::{Deployment, PauseReason, Rollout, RolloutAction, RolloutHead, Verdict, deployment_key},
     tables::{ReadTables, TablesError},
 };
 use swell_values::units::Millis;
 
 use self::conclusion::Conclusion;
+use super::{shared_failure::verdict_on_failure};
 
 pub use self::{
     conclusion::OVERTIME,
@@ -91,12 +92,24 @@ pub fn next_check<T: ReadTables>(
         );
     }
 
+    review_failures(tables, rollout, &mut concluded)?;
     concluded.retain(|(_, (verdict, _))| rollout.paused.is_none() || *verdict == Verdict::Fail);
     // A failure takes priority, so that a pause for another gate cannot delay it.
     let first = concluded.into_iter().min_by_key(|(_, (verdict, _))| *verdict != Verdict::Fail);
     let verdict =
         first.map(|(gate, (verdict, evidence))| rollout.verdict_of(gate, verdict, evidence));
     Ok(verdict.or(full_round.map(|after| RolloutAction::BeginRound { rollout: rollout.id, after })))
+}
+
+/// Turns the failures that the old release shares into suspicions.
+fn review_failures<T: ReadTables>(tables: &T, head: &RolloutHead, concluded: &mut [(Gate, Conclusion)]) -> Result<(), TablesError> {
+for (_, conclusion) in concluded {
+if let (Verdict::Fail, evidence) = conclusion {
+let rollout = Rollout::with_head(tables, head.clone())?;
+*conclusion = verdict_on_failure(tables, &rollout, evidence.clone())?;
+}
+}
+Ok(())
 }
 
 /// Whether the leader takes readings for `rollout`. Even between two bakes, the leader asks the

@@ -20,7 +20,7 @@ use crate::{
     rollout::{
         availability::{at_risk, is_stepwise, max_unavailable, returned},
         plan::{BatchInput, next_placed_batch},
-        regions::unhealthy_region,
+        regions::unhealthy_region,shared_failure::verdict_on_failure,
     },
 };
 
@@ -169,7 +169,7 @@ fn converge<T: ReadTables>(
                 &at_risk(rollout, &wave.tally.members, &RoaringBitmap::new()),
             )?;
             let evidence = Evidence::UnavailabilityExhausted { unchanged: targets, unavailable };
-            return Ok(verdict(rollout, Verdict::Fail, evidence));
+            return failure(tables, rollout, evidence);
         }
         return Ok(Next::wait(WaitReason::Availability { targets }));
     }
@@ -238,7 +238,7 @@ fn missing_data<T: ReadTables>(
     if !judged.is_empty() && judged.is_subset(&tally.failed) {
         let failed = TargetSample::of(tables, &tally.counted)?;
         let evidence = Evidence::NoneHealthy { failed, cause: cause(rollout, wave) };
-        return Ok(Some(verdict(rollout, Verdict::Fail, evidence)));
+        return failure(tables, rollout, evidence).map(Some);
     }
 
     let reason = match (tally.targets.is_empty(), tally.changed.is_empty()) {
@@ -314,7 +314,12 @@ fn too_many_failures<T: ReadTables>(
     let failed = TargetSample::of(tables, &wave.tally.counted)?;
     let max_failures = wave.tally.max_failures;
     let cause = cause(rollout, wave);
-    Ok(verdict(rollout, Verdict::Fail, Evidence::TooManyFailures { failed, max_failures, cause }))
+    failure(tables, rollout, Evidence::TooManyFailures { failed, max_failures, cause })
+}
+
+fn failure<T: ReadTables>(tables: &T, rollout: &Rollout, evidence: Evidence) -> Result<Next, TablesError> {
+let (found, evidence) = verdict_on_failure(tables, rollout, evidence)?;
+Ok(verdict(rollout, found, evidence))
 }
 
 fn verdict(rollout: &Rollout, verdict: Verdict, evidence: Evidence) -> Next {

@@ -1,0 +1,72 @@
+//! Tests what a rollout does when the old release fails too.
+
+use swell_records::{
+    fleet::observation::{InstanceObserved, InstanceState, Observation, Progress, Report, observation_key},
+    rollout::{Purpose, RolloutAction, Verdict},
+};
+use swell_values::{ids::RolloutId, testing::name};
+
+use crate::testing::{FILE, World};
+
+/// Changes the last report of `target`, whose instances of `web` now fail their probes.
+fn fail_probe(world: &mut World, target: u32, change: impl FnOnce(&mut Report)) {
+    let Observation { mut report, .. } = world.get(observation_key(&name("shop/production"), target));
+    change(&mut report);
+    for instance in &mut report.instances {
+        instance.fails_probe = instance.service.as_str() == "web";
+    }
+    world.ok(world.reports(vec![(target, report)]));
+}
+
+/// A bake in which both releases fail on the canary, and the old one on `others` more targets.
+fn outage(file: &str, targets: u32, others: usize) -> (World, RolloutId) {
+    let (mut world, file) = World::with_fleet(targets, file);
+    let old = world.deployed(1, &file);
+    let new = world.release(2, &file);
+    let id = world.start(&new, Purpose::Deploy).unwrap();
+    let canary = world.wave_targets(id).min().unwrap();
+    world.change_wave(id);
+    world.report(canary, Some(&new), Progress::Healthy, true);
+    world.judge(id, Verdict::Pass).unwrap();
+
+    fail_probe(&mut world, canary, |report| {
+        report.progress = Progress::Unhealthy;
+        let web = report.instances.last().unwrap().clone();
+        report.instances.push(InstanceObserved { release: old, state: InstanceState::Warm, ..web });
+    });
+    for target in (0..targets).filter(|target| *target != canary).take(others) {
+        fail_probe(&mut world, target, |_| {});
+    }
+    (world, id)
+}
+
+#[test]
+fn rollout_pauses_without_quarantine_while_both_releases_fail_their_probes() {
+    for targets in [1, 4] {
+        let (mut world, id) = outage(FILE, targets, 2);
+        assert_eq!(world.drive(id), "paused");
+        world.ok(RolloutAction::Resume { rollout: id });
+        assert_eq!(world.drive(id), "paused", "they still fail");
+        assert!(world.deployment().quarantined.is_empty());
+
+        for target in 0..targets {
+            world.report(target, world.assigned(target).as_ref(), Progress::Healthy, true);
+        }
+        world.ok(RolloutAction::Resume { rollout: id });
+        assert_eq!(world.drive(id), "checks");
+    }
+}
+
+#[test]
+fn release_is_quarantined_if_the_old_one_answers_on_most_unchanged_targets() {
+    let (mut world, id) = outage(FILE, 4, 1);
+    assert_eq!(world.drive(id), "rolled-back");
+    assert_eq!(world.deployment().quarantined.len(), 1);
+}
+
+#[test]
+fn release_that_has_replaced_the_database_of_the_old_one_is_rolled_back() {
+    let database = "[service.db]\ncommand = ['db']\ndata = ['rows']\nports.sql = 5432";
+    let (mut world, id) = outage(&format!("{FILE}{database}"), 4, 3);
+    assert_eq!(world.drive(id), "rolled-back");
+}

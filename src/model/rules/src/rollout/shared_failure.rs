@@ -1,0 +1,136 @@
+//! Recognizes a failure that the old release shares with the new one, as under overload or without
+//! a database. It proves nothing against the new release, so the rollout pauses instead of rolling
+//! back. This module reads the reports of a sample of targets.
+
+use std::collections::BTreeSet;
+
+use roaring::RoaringBitmap;
+use swell_pipeline_file::{Service, Start};
+use swell_records::{
+    fleet::{
+        connected_of, members,
+        observation::{InstanceObserved, Observation, observation_key},
+    },
+    release::{Release, release_key},
+    rollout::{Evidence, Purpose, Rollout, TargetSample, Verdict},
+    tables::{ReadTables, TablesError},
+};
+use swell_values::ids::ServiceName;
+
+use crate::placement::Reported;
+
+/// The most targets whose reports are read for each release.
+const SAMPLE_MAX: usize = 20;
+
+/// The verdict on a gate that fails with `evidence`. If both releases fail, the new one is only
+/// suspect. It still loses its traffic, because it may be what overloads a common database.
+pub(super) fn verdict_on_failure<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    evidence: Evidence,
+) -> Result<(Verdict, Evidence), TablesError> {
+    let would_roll_back = rollout.purpose == Purpose::Deploy && !rollout.settings.irreversible;
+    // A fuse blows only while the old release answers.
+    if would_roll_back
+        && !matches!(evidence, Evidence::Fuse(_))
+        && let Some(shared) = shared_failure(tables, rollout)?
+    {
+        return Ok((Verdict::Suspect, shared));
+    }
+    Ok((Verdict::Fail, evidence))
+}
+
+/// The evidence that every service which fails in the new release also fails in the old one.
+fn shared_failure<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+) -> Result<Option<Evidence>, TablesError> {
+    let Some(stable) = &rollout.stable else { return Ok(None) };
+    let Some(release) = tables.get::<Release>(&release_key(&rollout.release))? else {
+        return Ok(None);
+    };
+    if *stable == release.id {
+        return Ok(None);
+    }
+
+    let present = connected_of(tables, &members(tables, &rollout.environment)?)?;
+    let mut evidence = None;
+    for service in failing_services(tables, rollout, &present)? {
+        let old = failing_old_targets(tables, rollout, &service, &present)?;
+        if old.is_empty() || replaces_dependency(&release, &service) {
+            return Ok(None);
+        }
+        let old = TargetSample::of(tables, &old)?;
+        evidence = Some(Evidence::BothReleasesFail { service, old });
+    }
+    Ok(evidence)
+}
+
+/// Whether the old instances of `service` may have lost another service to `release`, such as their
+/// database. A rollback would then repair both.
+fn replaces_dependency(release: &Release, service: &ServiceName) -> bool {
+    let is_replaced = |other: &Service| other.start == Start::InPlace && !other.ports.is_empty();
+    release.file.service.iter().any(|(name, other)| name != service && is_replaced(other))
+}
+
+/// The services that fail in the new release.
+fn failing_services<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    present: &RoaringBitmap,
+) -> Result<BTreeSet<ServiceName>, TablesError> {
+    let changed = &rollout.sets.changed & present;
+    let failed = &changed & &rollout.sets.failed;
+    let suspects = if failed.is_empty() { changed } else { failed };
+
+    let mut services = BTreeSet::new();
+    for Observation { report, .. } in sample(tables, rollout, &suspects)? {
+        for instance in report.staying() {
+            if instance.release == rollout.release && instance.fails_probe {
+                services.insert(instance.service.clone());
+            }
+        }
+        if report.progress.is_failing() {
+            services.extend(report.failure.and_then(|failure| failure.service));
+        }
+    }
+    Ok(services)
+}
+
+/// The sampled targets on which the old release of `service` fails its probes. Empty unless they
+/// are at least half of the sample.
+///
+/// Unchanged targets are the better witnesses, because a bad release can starve its neighbor.
+fn failing_old_targets<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    service: &ServiceName,
+    present: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
+    let running = Reported::of(tables, &rollout.deployment_id(), present)?.service(service).targets;
+    let unchanged = &running - &rollout.sets.changed;
+    let witnesses = if unchanged.is_empty() { running } else { unchanged };
+    let is_failing_old = |instance: &InstanceObserved| {
+        instance.fails_probe && instance.service == *service && instance.release != rollout.release
+    };
+
+    let sample = sample(tables, rollout, &witnesses)?;
+    let failing = sample.iter().filter(|seen| seen.report.staying().any(is_failing_old));
+    let failing: RoaringBitmap = failing.map(|seen| seen.target).collect();
+    Ok(if failing.len() * 2 >= sample.len() as u64 { failing } else { RoaringBitmap::new() })
+}
+
+/// The last reports of some of `targets`, evenly spread.
+fn sample<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    targets: &RoaringBitmap,
+) -> Result<Vec<Observation>, TablesError> {
+    let step = (targets.len() as usize).div_ceil(SAMPLE_MAX).max(1);
+    let mut reports = Vec::new();
+    for target in targets.iter().step_by(step) {
+        let key = observation_key(&rollout.deployment_id(), target);
+        reports.extend(tables.get::<Observation>(&key)?);
+    }
+    Ok(reports)
+}
