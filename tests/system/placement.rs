@@ -82,7 +82,8 @@ impl Store {
         self.ok(&format!(
             "artifact push store store --file=store/swell.toml --commit={version:040x}"
         ));
-        self.ok("deploy store --env=production --timeout=4m");
+        // Only a restored cluster asks whether to run a migration.
+self.ok("deploy store --env=production --timeout=4m --migration=run");
     }
 
     #[track_caller]

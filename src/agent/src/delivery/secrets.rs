@@ -1,7 +1,7 @@
 //! The secrets of one deployment on this target. They are fetched for each assignment and stored
 //! sealed, so that instances can start without servers.
 
-use std::{collections::BTreeSet, fs, path::Path, time::Duration};
+use std::{collections::{BTreeMap, BTreeSet}, fs, path::Path, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +18,8 @@ use swell_system::{
 };
 use swell_values::{
     digest::Digest,
-    ids::{EnvironmentName, ReleaseId},
-    secret::{AttemptSecrets, VALUE_BYTES_MAX},
+    ids::{EnvironmentName, ReleaseId, SecretName}, units::Timestamp,
+    secret::{AttemptSecrets, SET_AT_HEADER, VALUE_BYTES_MAX},
 };
 use swell_wire::desired::{DesiredRelease, DesiredService};
 
@@ -40,6 +40,9 @@ pub(crate) struct Delivery {
     /// version may have been revoked since.
     assigned_by: Option<AssignedBy>,
     values: AttemptSecrets,
+    /// When the version of each value was set. Empty if version 0.1.0 fetched the values.
+    #[serde(default)]
+    set_at: BTreeMap<SecretName, Timestamp>,
 }
 
 impl Delivery {
@@ -138,6 +141,12 @@ impl Secrets {
         self.deliveries.retain(|delivery| !delivery.values.is_empty());
     }
 
+/// When the version of each secret of `release` was set.
+pub fn set_at(&self, release: &ReleaseId) -> BTreeMap<SecretName, Timestamp> {
+let delivery = self.deliveries.iter().rfind(|delivery| delivery.release == *release);
+delivery.map(|delivery| delivery.set_at.clone()).unwrap_or_default()
+}
+
     /// The values that the service of `instance` names.
     pub fn of(&self, instance: &Instance) -> Result<ShimSecrets, Refusal> {
         for_shim(
@@ -224,17 +233,7 @@ pub(crate) async fn fetch(
     let mut first = None;
     for server in &origin.servers {
         match ask(origin, server, desired).await {
-            Ok(values) => {
-                let release = desired.release.clone();
-                let environment = desired.environment.clone();
-                return Ok(Delivery {
-                    release,
-                    environment,
-                    artifact: desired.artifact,
-                    assigned_by,
-                    values,
-                });
-            }
+Ok(delivery) => return Ok(Delivery { assigned_by, ..delivery }),
             Err(error) if error.retryable => first = first.or(Some(error)),
             Err(error) => return Err(error),
         }
@@ -252,7 +251,7 @@ async fn ask(
     origin: &Origin,
     server: &str,
     desired: &DesiredRelease,
-) -> Result<AttemptSecrets, DeliverError> {
+) -> Result<Delivery, DeliverError> {
     let away = |why: String| {
         DeliverError::new(
             format!("failed to fetch secrets from {server}: {why}"),
@@ -281,6 +280,8 @@ async fn ask(
         });
     }
 
+let times = response.headers().get(SET_AT_HEADER).and_then(|times| times.to_str().ok());
+let times = times.unwrap_or_default().to_owned();
     // Drop the parser's message, because it may quote a secret.
     let values = rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
         .map_err(|_| away("the response is malformed".to_owned()))?;
@@ -290,7 +291,15 @@ async fn ask(
                 .to_owned(),
         ));
     }
-    Ok(values)
+Ok(Delivery { release: desired.release.clone(), environment: desired.environment.clone(), artifact: desired.artifact, assigned_by: None, set_at: parse_set_at(&values, &times), values })
+}
+
+fn parse_set_at(values: &AttemptSecrets, header: &str) -> BTreeMap<SecretName, Timestamp> {
+let mut set_at = BTreeMap::new();
+for (name, time) in values.keys().zip(header.split(',')) {
+if let Ok(name) = name.parse() && let Ok(time) = time.parse() { set_at.insert(name, Timestamp(time)); }
+}
+set_at
 }
 
 #[cfg(test)]
@@ -307,8 +316,7 @@ mod tests {
             release: name("shop@1"),
             environment: name("live"),
             artifact,
-            assigned_by: None,
-            values,
+            assigned_by: None, values, set_at: BTreeMap::new(),
         };
         Secrets { deliveries: vec![delivery], is_unsaved: false }
     }

@@ -10,7 +10,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{disk_watch, error::SessionEnd, log_answers::LogAnswers};
-use crate::{config::options::Timing, context::Context, converge::running};
+use crate::{delivery::secrets::Secrets, config::options::Timing, context::Context, converge::running};
 use swell_records::restore::{Inventory, flags_digest};
 use swell_session::{Backoff, Client, SessionError};
 use swell_values::digest::Digest;
@@ -129,7 +129,7 @@ async fn one_session(
             frame = session.receive() => match session.decode(&frame?)? {
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
                 ServerToAgent::InventoryWanted => {
-                    let inventory = inventory(context, desired.clone());
+                    let inventory = inventory(context, desired.clone()).await;
                     session.send(&AgentToServer::Inventory(inventory)).await?;
                 }
                 message => handle_message(message, server, context, offers, &logs, welcomed, &mut desired).await?,
@@ -138,12 +138,20 @@ async fn one_session(
     }
 }
 
-fn inventory(context: &Context, desired: Option<DesiredTarget>) -> Inventory {
+async fn inventory(context: &Context, desired: Option<DesiredTarget>) -> Inventory {
     let desired = desired.unwrap_or_else(|| running::as_desired(context));
-    desired.inventory(|id| {
+let mut inventory = desired.inventory(|id| {
         let flags = context.flags.of(&(id.environment.clone(), id.pipeline.clone()))?;
         flags_digest(&flags)
-    })
+});
+
+for (id, held) in &mut inventory.deployments {
+let data = context.data_dir.clone();
+let folder = context.layout().folder(id);
+let secrets = blocking(move || Secrets::load(&data, &folder)).await;
+held.secrets = secrets.set_at(&held.release);
+}
+inventory
 }
 
 fn hello(context: &Context, following: Option<&Following>) -> AgentHello {

@@ -1,7 +1,7 @@
 //! Delivers the values of secrets to machines, as a MessagePack map by name. A runner gets the
 //! secrets of its live attempt. An agent gets those of a release that runs in its environment.
 
-use axum::{body::Bytes, extract::State};
+use axum::{response::{IntoResponse as _, Response}, body::Bytes, extract::State};
 use futures::future::try_join_all;
 use hyper::StatusCode;
 
@@ -16,7 +16,7 @@ use swell_rules::{
 };
 use swell_values::{
     ids::{EnvironmentName, ReleaseId, SecretName},
-    secret::{AttemptSecrets, SecretValue},
+    secret::{AttemptSecrets, SET_AT_HEADER, SecretValue},
     subject::Subject,
 };
 use swell_wire::build::assignment::AttemptKey;
@@ -61,7 +61,7 @@ pub async fn to_agent(
     State(app): State<App>,
     Caller(by): Caller,
     At((environment, release)): At<(EnvironmentName, ReleaseId)>,
-) -> Result<Vec<u8>, Problem> {
+) -> Result<Response, Problem> {
     let grant = token_of(&app, &by)?.grant;
     // Read the latest state, because the agent keeps what it receives, and a version may have just
     // been revoked.
@@ -81,7 +81,9 @@ pub async fn to_agent(
         })
         .await?;
     let reads: Vec<_> = granted.iter().map(|one| app.secrets.value(one)).collect();
-    encode(&granted, try_join_all(reads).await?)
+let body = encode(&granted, try_join_all(reads).await?)?;
+let set_at = Vec::from_iter(granted.iter().map(|one| one.version.created_at.0.to_string()));
+Ok(([(SET_AT_HEADER, set_at.join(","))], body).into_response())
 }
 
 pub(super) fn encode(granted: &[Granted], values: Vec<SecretValue>) -> Result<Vec<u8>, Problem> {

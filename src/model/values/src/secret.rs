@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 /// The longest value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 
+/// The header that tells an agent when the version of each delivered secret was set. It has Unix
+/// milliseconds, in the order of the secrets' names and separated by commas.
+pub const SET_AT_HEADER: &str = "swell-secrets-set-at";
+
 /// The bytes of a secret. The `Debug` output does not show them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -37,7 +37,8 @@ pub enum MigrationChoice {
     Skip,
 }
 
-/// What a person allows the first deploy after a restore to do. Other deploys ignore it.
+/// What a person allows the first deploy after a restore to do. Other deploys ignore it, except
+/// for the first one that has a migration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Consent {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use swell_values::{
     digest::Digest,
-    ids::{DeploymentId, PortName, ReleaseId, ServiceName, TargetName},
+    ids::{DeploymentId, PortName, ReleaseId, SecretName, ServiceName, TargetName}, units::Timestamp,
 };
 
 use crate::flag::FlagValues;
@@ -28,6 +28,9 @@ pub struct HeldRelease {
     pub artifact: Digest,
     /// [`flags_digest`] of the flags that its instances read.
     pub flags: Option<Digest>,
+    /// The time at which each of its secrets' versions was set.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<SecretName, Timestamp>,
     pub services: BTreeMap<ServiceName, HeldService>,
 }
 

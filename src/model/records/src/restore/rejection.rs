@@ -1,7 +1,7 @@
 //! The reasons for which a command is refused after a restore.
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{DeploymentId, EnvironmentName, ReleaseId, ServiceName};
+use swell_values::ids::{DeploymentId, EnvironmentName, ReleaseId, SecretName, ServiceName};
 
 /// Why a command is not safe while the cluster knows less than its fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -26,6 +26,8 @@ pub enum RestoreRejection {
     DataUnlocated { deployment: DeploymentId, service: ServiceName },
     #[error("targets report the data of service {service} in another place than the backup does")]
     DataConflict { deployment: DeploymentId, service: ServiceName },
+    #[error("the secret {name} was changed after the backup, and the release would get its old value")]
+    StaleSecret { name: SecretName, version: u32 },
     #[error("the task began before the cluster was restored")]
     EarlierTask,
 }
@@ -39,6 +41,7 @@ impl RestoreRejection {
             Self::Migration { .. } => "migration_undecided",
             Self::DataUnlocated { .. } => "data_unlocated",
             Self::DataConflict { .. } => "data_conflict",
+            Self::StaleSecret { .. } => "secret_stale",
             Self::EarlierTask => "task_before_restore",
         }
     }
@@ -66,6 +69,10 @@ impl RestoreRejection {
                     "name the target that has the right data: `swell move {pipeline} {service} -e {environment} --to TARGET --copied`"
                 )
             }
+            Self::StaleSecret { name, version } => format!(
+                "set it again with `swell secret set {name}`; to deploy a release that has run \
+                 here before, also revoke version {version}"
+            ),
             Self::EarlierTask => "let it finish; its result is not recorded".into(),
         }
     }

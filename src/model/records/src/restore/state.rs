@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{DeploymentId, GatewayId, ReleaseId, ServiceName, TargetName, TaskId};
+use swell_values::{ids::{DeploymentId, GatewayId, ReleaseId, SecretName, ServiceName, TargetName}, units::Timestamp};
 
 use super::HeldService;
 use crate::tables::{Key, ReadTables, Record, Table, TablesError};
@@ -82,6 +82,7 @@ pub struct Detachment {
     pub strangers: BTreeSet<TargetName>,
     /// Whether a deploy has started since the restore.
     pub has_deploy_started: bool,
-    /// Migrations that count as done for the open deploy, because a person chose to skip them.
-    pub skipped_migrations: Vec<TaskId>,
+    /// The secrets of which targets have a version that the restored state lacks, each with the
+    /// time at which that version was set.
+    pub lost_secrets: BTreeMap<SecretName, Timestamp>,
 }

@@ -152,6 +152,13 @@ pub struct TaskHistory {
     pub migrations: Vec<Migration>,
     /// The schedules by the name of their task.
     pub schedules: BTreeMap<String, Schedule>,
+    /// Whether migrations may have run that a restore has lost. Holds until a release is deployed
+    /// whose migration a person chose to run or to skip.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_lack_migrations: bool,
+    /// Those of `migrations` that a person chose to skip, for a deploy that has not succeeded yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_migrations: Vec<TaskId>,
 }
 
 impl TaskHistory {
@@ -164,15 +171,10 @@ impl TaskHistory {
         pipeline: &PipelineName,
         environment: &EnvironmentName,
     ) -> Result<Self, TablesError> {
-        let (runs, open, migrations, schedules) = Default::default();
         let empty = Self {
             pipeline: pipeline.clone(),
             environment: environment.clone(),
-            runs,
-            open,
-            migrations,
-            schedules,
-        };
+            runs: Vec::new(), open: Vec::new(), migrations: Vec::new(), schedules: BTreeMap::new(), may_lack_migrations: false, skipped_migrations: Vec::new() };
         Ok(tables.get(&empty.key())?.unwrap_or(empty))
     }
 

@@ -19,9 +19,10 @@ pub(crate) fn detach<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
     detachment: Detachment,
-) {
+) -> Result<(), RuleError> {
     deployment.detached = Some(Box::new(detachment));
     announce(context, deployment, EventKind::EnvironmentPipelineDetached);
+task::lifecycle::doubt_migrations(context, &deployment.id())
 }
 
 /// Gives a deployment its recorded assignments back, if they are what its targets run.
@@ -34,7 +35,7 @@ pub(crate) fn if_unchanged<T: Tables>(
         return Ok(());
     }
 
-    forget_skipped(context, &detached)?;
+    task::lifecycle::forget_skipped_migrations(context, id)?;
     let mut deployment = detached.as_recorded();
     deployment.keepers.clear();
     let members = members(context.tables, &id.environment)?;
@@ -105,16 +106,7 @@ pub(crate) fn undeployed<T: Tables>(
         restore.undeployed.insert(deployment.id());
         context.tables.put(&restore)?;
     }
-    forget_skipped(context, deployment)
-}
-
-/// Forgets the migrations that were skipped for a deploy which did not succeed.
-fn forget_skipped<T: Tables>(
-    context: &mut Context<'_, T>,
-    deployment: &Deployment,
-) -> Result<(), RuleError> {
-    let Some(detachment) = &deployment.detached else { return Ok(()) };
-    task::lifecycle::forget_migrations(context, &deployment.id(), &detachment.skipped_migrations)
+task::lifecycle::forget_skipped_migrations(context, &deployment.id())
 }
 
 pub(crate) fn flags_of<T: ReadTables>(

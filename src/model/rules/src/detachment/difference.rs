@@ -10,7 +10,7 @@ use swell_records::{
     rollout::{Deployment, SAMPLE_NAMES_MAX, TargetSample},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
-use swell_values::ids::{DeploymentId, ReleaseId, ServiceName, TargetName};
+use swell_values::ids::{DeploymentId, ReleaseId, SecretName, ServiceName, TargetName};
 
 use crate::{assignment::assigned_sets, placement};
 
@@ -34,6 +34,8 @@ pub enum Difference {
     Data { service: ServiceName, bound: TargetSample, reported: TargetSample },
     /// Targets have other flags than the state.
     Flags,
+    /// Targets have a version of this secret that the state lacks.
+    Secret(SecretName),
     /// The state was about to run a migration, and does not know whether it did.
     Migration,
     /// A person has begun to deploy, and only a deploy or an undeploy ends the detachment.
@@ -96,6 +98,7 @@ pub(super) fn differences<T: ReadTables>(
         });
     }
     found.extend(detachment.has_other_flags.then_some(Difference::Flags));
+found.extend(detachment.lost_secrets.keys().cloned().map(Difference::Secret));
     found.extend(detachment.was_migrating.then_some(Difference::Migration));
     Ok(found)
 }

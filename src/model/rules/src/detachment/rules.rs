@@ -16,12 +16,12 @@ use swell_records::{
         deployments_of,
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
-    task::TaskAction,
+    task::{TaskAction, TaskHistory},
 };
 use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, TargetName, TaskId};
 
 use super::{Difference, attach::detach, difference::differences};
-use crate::{access::check_operator, context::Context, placement, task};
+use crate::{secret::{access::Granted, versions::{self, Pins}}, access::check_operator, context::Context, placement, task};
 
 /// Refuses an action that needs to know what a detached deployment should run.
 pub(crate) fn check_action<T: ReadTables>(tables: &T, action: &Action) -> Result<(), RuleError> {
@@ -132,9 +132,11 @@ pub(crate) fn check_automatic<T: ReadTables>(
         return Err(detached(deployment));
     }
     if is_uncertain(tables, deployment, release)? {
-        return Err(RestoreRejection::Unreported(deployment.environment.clone()).into());
-    }
-    Ok(())
+        return Err(RestoreRejection::Unreported(deployment.environment.clone()).into()); }
+if is_migration_doubtful(tables, &deployment.environment, release)? {
+return Err(migration_undecided(&deployment.environment, release));
+}
+Ok(())
 }
 
 /// Checks a person's deploy that may be the first after a restore, and records the answers.
@@ -147,17 +149,14 @@ pub(crate) fn admit_deploy<T: Tables>(
     let Some(restore) = Restore::load(context.tables)? else { return Ok(()) };
     let mut deployment = context.deployment(environment, &release.pipeline)?;
     let release = context.release(release)?;
-    if !is_uncertain(context.tables, &deployment, &release)? {
-        return Ok(());
-    }
+    if !is_uncertain(context.tables, &deployment, &release)? { return settle_migration(context, &deployment, &release, consent.migration); }
     if !deployment.is_detached() {
-        detach(context, &mut deployment, Detachment::default());
+        detach(context, &mut deployment, Detachment::default())?;
     }
-    let mut detachment = deployment.detached.clone().unwrap_or_default();
+    let detachment = deployment.detached.clone().unwrap_or_default();
 
     if consent != Consent::default() {
-        let what = "answer the questions of a restore";
-        check_operator(&context.environment(environment)?, &context.principal, what)?;
+        check_may_answer(context, environment)?;
     }
     if !consent.allows_older {
         check_not_older(context.tables, &restore, &deployment, &detachment, &release)?;
@@ -167,16 +166,27 @@ pub(crate) fn admit_deploy<T: Tables>(
         check_data_located(context.tables, &deployment, &detachment, &release)?;
     }
 
-    // An answer holds only for the deploy that it was given for.
-    if deployment.rollout.is_none() {
-        let skipped = std::mem::take(&mut detachment.skipped_migrations);
-        task::lifecycle::forget_migrations(context, &deployment.id(), &skipped)?;
-    }
-    let skipped = settle_migration(context, environment, &release, consent.migration)?;
-    detachment.skipped_migrations.extend(skipped);
+check_secrets(context.tables, &deployment, &detachment, &release)?;
+settle_migration(context, &deployment, &release, consent.migration)?;
+context.put_deployment(&mut deployment)
+}
 
-    deployment.detached = Some(detachment);
-    context.put_deployment(&mut deployment)
+fn check_may_answer<T: Tables>(context: &Context<'_, T>, environment: &EnvironmentName) -> Result<(), RuleError> {
+let what = "answer the questions of a restore";
+check_operator(&context.environment(environment)?, &context.principal, what)?;
+Ok(())
+}
+
+/// Refuses a release that would get an older version of a secret than the targets have.
+fn check_secrets<T: ReadTables>(tables: &T, deployment: &Deployment, detachment: &Detachment, release: &Release) -> Result<(), RuleError> {
+let decided = versions::decide(tables, release, &deployment.environment, Some(deployment), Pins::new())?;
+let Some((_, granted)) = decided else { return Ok(()) };
+for Granted { name, version } in granted {
+if detachment.lost_secrets.get(&name).is_some_and(|lost| version.created_at < *lost) {
+return Err(RestoreRejection::StaleSecret { name, version: version.number }.into());
+}
+}
+Ok(())
 }
 
 /// Refuses code that is older than the fleet's. The backup's code is suspect, even if it was built
@@ -237,26 +247,33 @@ fn check_data_located<T: ReadTables>(
     Ok(())
 }
 
-/// Returns the number under which a skipped migration is recorded as done.
-fn settle_migration<T: Tables>(
-    context: &mut Context<'_, T>,
-    environment: &EnvironmentName,
-    release: &Release,
-    choice: Option<MigrationChoice>,
-) -> Result<Option<TaskId>, RuleError> {
-    if !task::lifecycle::needs_migration(context.tables, release, environment)? {
-        return Ok(None);
-    }
-    match choice {
-        Some(MigrationChoice::Run) => Ok(None),
-        Some(MigrationChoice::Skip) => {
-            task::lifecycle::skip_migration(context, release, environment)
-        }
-        None => {
-            let task = release.file.deploy_to(environment).before.clone().unwrap_or_default();
-            Err(RestoreRejection::Migration { release: release.id.clone(), task }.into())
-        }
-    }
+/// Asks about a migration that may have run before the restore, and records the answer.
+fn settle_migration<T: Tables>(context: &mut Context<'_, T>, deployment: &Deployment, release: &Release, choice: Option<MigrationChoice>) -> Result<(), RuleError> {
+// An answer holds only for the deploy that it was given for.
+if deployment.rollout.is_none() {
+task::lifecycle::forget_skipped_migrations(context, &deployment.id())?;
+}
+let environment = &deployment.environment;
+if !is_migration_doubtful(context.tables, environment, release)? { return Ok(()); }
+
+let choice = choice.ok_or_else(|| migration_undecided(environment, release))?;
+check_may_answer(context, environment)?;
+match choice {
+MigrationChoice::Run => Ok(()),
+MigrationChoice::Skip => task::lifecycle::skip_migration(context, release, environment),
+}
+}
+
+/// Whether `release` would run a migration that may have run before the restore. Targets that run
+/// what the backup says do not rule that out, because a rollback undoes no migration.
+fn is_migration_doubtful<T: ReadTables>(tables: &T, environment: &EnvironmentName, release: &Release) -> Result<bool, TablesError> {
+Ok(task::lifecycle::needs_migration(tables, release, environment)?
+&& TaskHistory::load(tables, &release.id.pipeline, environment)?.may_lack_migrations)
+}
+
+fn migration_undecided(environment: &EnvironmentName, release: &Release) -> RuleError {
+let task = release.file.deploy_to(environment).before.clone().unwrap_or_default();
+RestoreRejection::Migration { release: release.id.clone(), task }.into()
 }
 
 fn detached(deployment: &Deployment) -> RuleError {

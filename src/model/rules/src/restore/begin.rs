@@ -80,7 +80,7 @@ fn set_aside<T: Tables>(
     deployment.catching_up.clear();
     deployment.keepers.clear();
 
-    detach(context, &mut deployment, detachment);
+    detach(context, &mut deployment, detachment)?;
     context.put_deployment(&mut deployment)
 }
 

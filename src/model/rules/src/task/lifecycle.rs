@@ -2,7 +2,7 @@
 //! pipeline or environment is renamed or removed.
 
 use swell_pipeline_file::Task;
-use swell_records::{
+use swell_records::{restore::Restore, 
     event::{DataKey, EventKind},
     gate::Gate,
     rejection::{Rejection, RuleError},
@@ -65,9 +65,9 @@ pub(crate) fn skip_migration<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
     environment: &EnvironmentName,
-) -> Result<Option<TaskId>, RuleError> {
+) -> Result<(), RuleError> {
     let Some((name, task)) = task_of_gate(release, environment, Gate::Before) else {
-        return Ok(None);
+        return Ok(());
     };
     context
         .event(Subject::Environment(environment.clone()), EventKind::EnvironmentMigrationSkipped)
@@ -84,24 +84,37 @@ pub(crate) fn skip_migration<T: Tables>(
         command: command_digest(&task),
     };
     let mut history = TaskHistory::load(context.tables, &release.id.pipeline, environment)?;
-    history.migrations.insert(0, done);
-    context.tables.put(&history)?;
-    Ok(Some(TaskId(context.cluster.last_task)))
+history.skipped_migrations.push(done.run);
+history.migrations.insert(0, done);
+Ok(context.tables.put(&history)?)
 }
 
-/// Undoes [`skip_migration`] for the numbers that it returned.
-pub(crate) fn forget_migrations<T: Tables>(
-    context: &mut Context<'_, T>,
-    deployment: &DeploymentId,
-    skipped: &[TaskId],
-) -> Result<(), RuleError> {
-    if skipped.is_empty() {
-        return Ok(());
-    }
-    let mut history =
-        TaskHistory::load(context.tables, &deployment.pipeline, &deployment.environment)?;
-    history.migrations.retain(|done| !skipped.contains(&done.run));
-    Ok(context.tables.put(&history)?)
+/// Undoes [`skip_migration`] for deploys that did not succeed.
+pub(crate) fn forget_skipped_migrations<T: Tables>(context: &mut Context<'_, T>, id: &DeploymentId) -> Result<(), RuleError> {
+let mut history = TaskHistory::load(context.tables, &id.pipeline, &id.environment)?;
+let skipped = std::mem::take(&mut history.skipped_migrations);
+if skipped.is_empty() { return Ok(()); }
+history.migrations.retain(|done| !skipped.contains(&done.run));
+Ok(context.tables.put(&history)?)
+}
+
+/// Notes that a restore may have lost the record of migrations.
+pub(crate) fn doubt_migrations<T: Tables>(context: &mut Context<'_, T>, id: &DeploymentId) -> Result<(), RuleError> {
+let history = TaskHistory::load(context.tables, &id.pipeline, &id.environment)?;
+Ok(context.tables.put(&TaskHistory { may_lack_migrations: true, ..history })?)
+}
+
+/// Ends that doubt if the migration of `deployed` was run or skipped after the restore.
+pub(crate) fn confirm_migrations<T: Tables>(context: &mut Context<'_, T>, deployed: &Release, environment: &EnvironmentName) -> Result<(), RuleError> {
+let Some(restore) = Restore::load(context.tables)? else { return Ok(()) };
+let mut history = TaskHistory::load(context.tables, &deployed.id.pipeline, environment)?;
+let is_answer = |done: &Migration| done.build == deployed.build && done.run.0 >= restore.first_task;
+if history.may_lack_migrations && history.migrations.iter().any(is_answer) {
+history.may_lack_migrations = false;
+history.skipped_migrations.clear();
+context.tables.put(&history)?;
+}
+Ok(())
 }
 
 /// Keeps a restored deployment from starting tasks: drops its schedules and its queued runs.
@@ -243,7 +256,7 @@ pub(crate) fn forget<T: Tables>(
         context.tables.delete::<TaskRun>(&key(id.0))?;
     }
 
-    if history.migrations.is_empty() {
+    if history.migrations.is_empty() && !history.may_lack_migrations {
         return Ok(context.tables.delete::<TaskHistory>(&history.key())?);
     }
     Ok(context.tables.put(&TaskHistory {

@@ -36,7 +36,8 @@ impl DesiredTarget {
         }
     }
 
-    /// What the target would keep. `flags` returns the digest of a deployment's flags.
+    /// What the target would keep. `flags` returns the digest of a deployment's flags. The caller
+    /// fills in the secrets.
     pub fn inventory(&self, flags: impl Fn(&DeploymentId) -> Option<Digest>) -> Inventory {
         let mut inventory = Inventory::default();
         for (id, release) in self.releases() {
@@ -44,7 +45,7 @@ impl DesiredTarget {
             let held = HeldRelease {
                 release: release.release.clone(),
                 artifact: release.artifact,
-                flags: flags(id),
+                flags: flags(id),secrets: Default::default(),
                 services: services.map(|(name, one)| (name.clone(), describe(one))).collect(),
             };
             inventory.deployments.insert(id.clone(), held);

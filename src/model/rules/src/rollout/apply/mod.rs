@@ -17,7 +17,7 @@ mod urgent;
 
 use swell_records::{
     rejection::{RefusedStep, RuleError},
-    rollout::{PauseReason, RolloutAction, RolloutState, StartReason, reason::given},
+    rollout::{PauseReason, Purpose, RolloutAction, RolloutState, StartReason, reason::given},
     tables::Tables,
 };
 use swell_values::subject::Subject;
@@ -41,12 +41,12 @@ pub(crate) fn apply<T: Tables>(
             let purpose = *purpose;
             let if_plan = *if_plan;
             let by = context.principal.clone();
-            detachment::rules::admit_deploy(
+            if purpose == Purpose::Deploy { detachment::rules::admit_deploy(
                 context,
                 environment,
                 release,
                 options.consent.unwrap_or_default(),
-            )?;
+            )?; }
 
             let reason = StartReason::Requested(given(why.as_ref()));
             urgent::request(
