@@ -1,5 +1,5 @@
 //! Remembers the data directories that each deployment has had on this target, so that a service
-//! never starts on an empty directory in place of its data, or on another environment's. Blocking.
+//! never starts on an empty directory or a stale copy, or on another environment's data. Blocking.
 //!
 //! Nothing is written into the directories, because some programs initialize only an empty one.
 
@@ -58,8 +58,8 @@ pub(crate) struct Wanted<'a> {
     pub entries: &'a [String],
     pub data: &'a DesiredData,
     pub owner: Option<Owner>,
-    /// The command with which a person gives up the data.
-    pub start_empty: &'a str,
+    /// The command with which a person binds the data here anew, without its last flag.
+    pub move_here: &'a str,
 }
 
 /// One data directory, as it is remembered and as it is now.
@@ -173,7 +173,15 @@ impl BoundData {
 impl Directory {
     fn is_empty(&self) -> bool {
         self.found.as_ref().is_none_or(|found| found.entry_owners.is_empty())
-    }
+}
+
+/// Whether another directory has taken the place of the one that the binding has used. That
+/// does not count inside another of `all`, where the service itself may have done it.
+fn is_replaced(&self, all: &[Self]) -> bool {
+let Some(before) = self.used.and_then(|used| used.identity) else { return false };
+let is_nested = all.iter().any(|outer| outer.path != self.path && self.path.starts_with(&outer.path));
+!is_nested && self.found.as_ref().is_some_and(|found| found.identity != before)
+}
 }
 
 /// Refuses to open `directory`, which is one of `all` the directories of a service. Pure.
@@ -183,8 +191,8 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
         blames_target: true,
         reason: format!("the data directory {path} {how}"),
         hint: format!(
-            "mount its disk or put the data back; to start without the data, run `{}`",
-            wanted.start_empty
+            "mount its disk or put the data back; to start without the data, run `{} --empty`",
+            wanted.move_here
         ),
     };
 
@@ -202,6 +210,15 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     };
     if must_exist && directory.is_empty() && is_another {
         return Err(lost("is empty, and is not the one that held the data"));
+    }
+
+    if directory.is_replaced(all) {
+        let reason = format!("the data directory {path} is not the one that was last used");
+        let hint = format!(
+            "it may be a stale copy, so mount its disk; if it has the right data, run `{} --copied`",
+            wanted.move_here
+        );
+        return Err(Refusal { blames_target: true, reason, hint });
     }
 
     let is_first_use = all.iter().all(|one| one.used.is_none() && !one.is_expected);
@@ -316,7 +333,7 @@ mod tests {
             entries: &["db".to_owned()],
             data,
             owner: None,
-            start_empty: "swell move",
+            move_here: "swell move",
         };
         BoundData::load(root).unwrap().open(&wanted).map(drop).map_err(|refusal| refusal.reason)
     }
@@ -355,6 +372,24 @@ mod tests {
         fs::write(root.join("db/rows"), "1").unwrap();
         open(root, &copied).unwrap();
     }
+
+#[test]
+fn copy_in_place_of_the_data_is_refused_until_a_person_confirms_it() {
+let root = tempfile::tempdir().unwrap();
+let root = root.path();
+fs::create_dir_all(root.join("copy/rows")).unwrap();
+// Times of creation are coarse, so two directories can have the same.
+fs::create_dir(root.join("db")).unwrap();
+while identity_at(&root.join("db")) == identity_at(&root.join("copy")) {
+fs::remove_dir(root.join("db")).unwrap();
+fs::create_dir(root.join("db")).unwrap();
+}
+open(root, &binding(1)).unwrap();
+
+fs::rename(root.join("copy"), root.join("db")).unwrap();
+assert!(open(root, &binding(1)).unwrap_err().contains("not the one that was last used"));
+open(root, &DesiredData { existing: ["db".to_owned()].into(), ..binding(2) }).unwrap();
+}
 
     #[test]
     fn only_the_first_use_of_an_empty_start_refuses_files() {

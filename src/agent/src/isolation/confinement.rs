@@ -239,15 +239,15 @@ impl Confinement {
         let DeploymentId { pipeline, environment } = id;
         let service = if instance.is_task() { "SERVICE" } else { instance.service.as_str() };
         let target = &self.target;
-        let start_empty =
-            format!("swell move {pipeline} {service} --env {environment} --to {target} --empty");
+        let move_here =
+            format!("swell move {pipeline} {service} --env {environment} --to {target}");
         self.data.open(&Wanted {
             deployment: id,
             root: &self.layout.data(id),
             entries: &instance.settings.settings.data,
             data: &instance.settings.data.clone().unwrap_or_default(),
             owner,
-            start_empty: &start_empty,
+            move_here: &move_here,
         })
     }
 
