@@ -167,6 +167,7 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         | RolloutAction::AssignTargets { rollout, .. }
         | RolloutAction::RecordElapsed { rollout, .. }
         | RolloutAction::RecordVerdict { rollout, .. }
+        | RolloutAction::ReplaceCanary { rollout }
         | RolloutAction::BeginRound { rollout, .. }
         | RolloutAction::RevertTargets { rollout, .. }
         | RolloutAction::FinishRollback { rollout, .. }

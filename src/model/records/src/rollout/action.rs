@@ -100,6 +100,9 @@ pub enum RolloutAction {
     /// Begins the round of analysis that follows the round `after`, at the traffic share of the
     /// current step. Rejected if `after` is not the latest round.
     BeginRound { rollout: RolloutId, after: u32 },
+    /// Moves another target into the first wave, and repeats that wave: `rollout.wave-started`.
+    /// Rejected unless all targets of the wave have left the environment.
+    ReplaceCanary { rollout: RolloutId },
     /// Assigns the stable release again to targets that the rollout touched:
     /// `rollout.targets-reverted`. Rejected if the rollout is not rolling back, or if more targets
     /// would be unavailable than allowed.

@@ -429,10 +429,34 @@ fn previews_name_a_new_count_a_new_directory_and_forgotten_data() {
 }
 
 #[test]
-fn drain_of_the_only_canary_says_that_the_rollout_will_need_a_person() {
-    let mut world = deployed(2, "instances = 1");
-    let canary = next_batch(&mut world, 2, &file("instances = 1")).min().unwrap();
-    let announced =
-        effects(&world.tables, &drain(canary, false).into(), &Principal::system("test"));
-    assert!(matches!(announced.unwrap()[0], Consequence::RolloutStranded { .. }));
+fn drain_of_the_last_possible_canary_says_that_the_rollout_will_need_a_person() {
+let mut world = deployed(2, DATA);
+let canary = next_batch(&mut world, 2, &file(DATA)).min().unwrap();
+let announced = effects(&world.tables, &drain(canary, true).into(), &Principal::system("test"));
+assert!(matches!(announced.unwrap()[0], Consequence::RolloutStranded { .. }));
+}
+
+#[test]
+fn another_target_takes_over_from_a_drained_canary_and_is_judged_with_traffic() {
+for count in ["", "instances = 1"] {
+let settings = format!("{count}\nports.http = 'auto'\nhealth.http = '/'");
+let mut world = deployed(3, &settings);
+let canary = next_batch(&mut world, 2, &file(&settings)).min().unwrap();
+let id = world.deployment().rollout.unwrap();
+assert_eq!(world.drive(id), "checks");
+let replace = RolloutAction::ReplaceCanary { rollout: id };
+assert_eq!(world.refused(replace), "illegal_transition");
+
+let announced = effects(&world.tables, &drain(canary, false).into(), &Principal::system("test"));
+let strands = |one: &Consequence| matches!(one, Consequence::RolloutStranded { .. });
+assert!(!announced.unwrap().iter().any(strands));
+world.ok(drain(canary, false));
+settle(&mut world);
+
+assert_eq!(world.drive(id), "checks");
+assert_eq!((world.rollout(id).sets.changed & world.members()).len(), 1);
+assert!(world.deployment().split.unwrap().weight().0 > 0);
+while world.drive(id) == "checks" { world.pass_checks(id).unwrap(); }
+assert_eq!(world.drive(id), "deployed");
+}
 }

@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub mod availability;
 pub mod blame;
+pub(crate) mod canary;
 pub mod checks;
 pub mod decide;
 pub mod healing;

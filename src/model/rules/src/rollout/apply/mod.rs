@@ -96,6 +96,7 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::BeginRound { rollout, after } => {
             forward::next_round(context, *rollout, *after)
         }
+RolloutAction::ReplaceCanary { rollout } => forward::replace_canary(context, *rollout),
         RolloutAction::RevertTargets { rollout, targets } => {
             backward::revert_targets(context, *rollout, targets)
         }

@@ -19,7 +19,7 @@ use crate::{
     port_leases,
     rollout::{
         availability::{at_risk, is_stepwise, max_unavailable, returned},
-        plan::{BatchInput, next_placed_batch},
+        canary, plan::{BatchInput, next_placed_batch},
         regions::unhealthy_region,shared_failure::verdict_on_failure,
     },
 };
@@ -49,6 +49,10 @@ pub(super) fn next<T: ReadTables>(
     if is_settled && wave.tally.has_too_many_failures() {
         return too_many_failures(tables, rollout, &wave);
     }
+
+if rollout.gate != Gate::Before && canary::replacement(tables, rollout, &wave.tally.members)?.is_some() {
+return Ok(Next::act(RolloutAction::ReplaceCanary { rollout: rollout.id }));
+}
 
     let of_tasks = tasks::next(tables, rollout)?;
     // During the bake, report the bake as the reason to wait, even if a command gate is still
