@@ -137,6 +137,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
             StatusCode::NOT_FOUND
         }
         Rejection::Invalid { .. }
+        | Rejection::InvalidValue(_)
         | Rejection::NoFreePorts { .. }
         | Rejection::FixedPortInRange { .. }
         | Rejection::AlreadyDeployed { .. }

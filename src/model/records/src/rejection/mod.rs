@@ -1,6 +1,7 @@
 //! The reasons for which a command is rejected. Each reason has a type, a stable code, a message
 //! and a hint on how to resolve it.
 
+mod invalid_value;
 mod refused_step;
 
 use std::net::IpAddr;
@@ -28,7 +29,7 @@ use crate::{
     task::TaskRejection,
 };
 
-pub use self::refused_step::RefusedStep;
+pub use self::{invalid_value::InvalidValue, refused_step::RefusedStep};
 
 /// Why a command was not applied.
 #[derive(Debug, thiserror::Error)]
@@ -146,6 +147,9 @@ pub enum Rejection {
     /// own variants.
     #[error("{what}: {why}")]
     Invalid { what: String, why: String },
+    /// Like `Invalid`, with a typed reason. New rules use this one.
+    #[error("{0}")]
+    InvalidValue(InvalidValue),
     /// The subject's current state does not allow this step.
     #[error("{subject} is {state}: it cannot {step}")]
     Illegal { subject: Subject, state: String, step: RefusedStep },
@@ -339,7 +343,7 @@ impl Rejection {
         match self {
             Rejection::NotFound(_) => "not_found",
             Rejection::Exists(_) => "exists",
-            Rejection::Invalid { .. } => "invalid",
+            Rejection::Invalid { .. } | Rejection::InvalidValue(_) => "invalid",
             Rejection::Illegal { .. } => "illegal_transition",
             Rejection::RunnerInUse(_) => "runner_in_use",
             Rejection::GatewayConnected(_) => "gateway_connected",
@@ -428,6 +432,7 @@ impl Rejection {
             }
             Rejection::Exists(_) => "choose another name, or use the existing one".into(),
             Rejection::Invalid { .. } => "correct the value and try again".into(),
+            Rejection::InvalidValue(value) => value.hint().into(),
             Rejection::Archive(_) => "nothing: the leader's archiver tries again".into(),
             Rejection::RunnerInUse(runner) => {
                 format!("run `swell runner drain {}`, then stop the runner", id_of(runner))

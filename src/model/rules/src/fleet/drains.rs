@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use swell_records::{
     event::EventKind,
     fleet::{CACHE_LABEL, Environment, Target, attributes::put_target, is_member},
-    rejection::RuleError,
+    rejection::{InvalidValue, RuleError},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError},
     token::grant::joined_labels,
 };
@@ -18,7 +18,7 @@ use swell_values::{
 
 use super::join_apply::enter_environments;
 use crate::{
-    context::{Context, invalid},
+    context::Context,
     labels::check_labels,
     placement::{departures, outage::OutageCheck},
 };
@@ -96,10 +96,7 @@ fn changed_labels(
     changes: &BTreeMap<String, Option<String>>,
 ) -> Result<BTreeMap<String, String>, RuleError> {
     if changes.contains_key(CACHE_LABEL) {
-        return Err(invalid(
-            "labels",
-            format!("{CACHE_LABEL} can only be changed in the agent's settings"),
-        ));
+        return Err(InvalidValue::CacheLabel.into());
     }
     let mut labels = target.info.labels.clone();
     for (name, value) in changes {

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use swell_records::{
     fleet::{Target, target_of},
     identity::{Applicant, IdentityRejection},
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     server::{ServerInfo, Servers},
     tables::{ReadTables, Scan, key},
     token::{Credential, Grant, JoinTerms, TargetGrant, Token, TokenByName},
@@ -22,7 +22,6 @@ use swell_values::{
 };
 
 use crate::{
-    context::invalid,
     token::{
         admission::{CLAIM_BYTES_MAX, NAMESAKES_MAX, is_own_address},
         apply::check_grant,
@@ -82,10 +81,7 @@ impl<'a> Join<'a> {
         // A build that takes over the machine can read the join token there, so the token must have
         // no uses left afterward.
         if matches!(self.applicant, Applicant::Runner { once: true, .. }) && terms.uses_left > 1 {
-            return Err(invalid(
-                "join token",
-                "a runner that takes only one build needs a token with only one use",
-            ));
+            return Err(InvalidValue::ReusableJoinToken.into());
         }
 
         if self.token.is_of_former_authority(tables)? {
@@ -200,9 +196,5 @@ fn check_not_relabeled<T: ReadTables>(tables: &T, grant: &Grant) -> Result<(), R
     if tables.get::<Target>(&key(index))?.is_none_or(|target| target.joined_labels.is_none()) {
         return Ok(());
     }
-    let why = format!(
-        "an administrator changed the labels of {}; join with its current labels",
-        grant.name
-    );
-    Err(invalid("labels", why))
+    Err(InvalidValue::Relabeled(grant.name.clone()).into())
 }

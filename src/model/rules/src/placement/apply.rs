@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swell_pipeline_file::INSTANCES_MAX;
-use swell_records::{
+use swell_records::{restore::RestoreRejection, 
     event::{DataKey, EventKind},
     fleet::existing_of,
     placement::{BoundData, PlacementAction, PlacementRejection, state::Scale},
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     tables::Tables,
 };
 use swell_values::{
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     access::check_operator,
-    context::{Context, invalid},
+    context::Context,
 };
 
 pub(crate) fn apply<T: Tables>(
@@ -50,7 +50,7 @@ fn scale<T: Tables>(
     check_operator(&context.environment(&id.environment)?, &context.principal, "scale")?;
     let mut deployment = context.deployment(&id.environment, &id.pipeline)?;
     if deployment.is_detached() {
-        return Err(invalid("scale", format!("{id} is detached; deploy a release there first")));
+        return Err(RestoreRejection::Detached(id.clone()).into());
     }
     if !deployment.is_in_use() {
         let DeploymentId { pipeline, environment } = id.clone();
@@ -114,10 +114,7 @@ fn checked_scale(
         .into());
     }
     if !(1..=INSTANCES_MAX).contains(&u64::from(instances)) {
-        return Err(invalid(
-            "instances",
-            format!("a service must have from 1 to {INSTANCES_MAX} instances"),
-        ));
+        return Err(InvalidValue::InstanceCount.into());
     }
 
     // Returning to the file's own number ends the scale.

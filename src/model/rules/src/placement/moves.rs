@@ -5,15 +5,14 @@ use swell_records::{
     event::{DataKey, EventKind},
     fleet::{Target, connected_of, existing_of},
     placement::{Binding, BoundData, DataMove, MovedData, PlacementRejection},
-    rejection::RuleError,
+    rejection::{InvalidValue, RuleError},
     rollout::Deployment,
     tables::{ReadTables, Tables, key},
-    token::grant::joined_labels,
 };
 use swell_values::{ids::ServiceName, subject::Subject};
 
 use super::{Reported, live_services, pool::Pool, update};
-use crate::context::{Context, invalid};
+use crate::context::Context;
 
 pub(super) fn apply<T: Tables>(
     context: &mut Context<'_, T>,
@@ -64,7 +63,7 @@ fn source<T: Tables>(
     if let Some(name) = &request.from {
         let from = context.target(name)?.index;
         if !owners.contains(from) {
-            return Err(invalid("from", format!("{} has no data on {name}", request.service)));
+            return Err(InvalidValue::SourceWithoutData { service: request.service.clone(), target: name.clone() }.into());
         }
         return Ok(from);
     }
@@ -81,7 +80,7 @@ fn source<T: Tables>(
 
     let found = oldest_removed.or(removed.min()).or(only(&owners)).or(only(&stopped));
     found.ok_or_else(|| {
-        invalid("from", format!("{} has data on several targets; name one", request.service))
+        InvalidValue::SourceAmbiguous(request.service.clone()).into()
     })
 }
 
@@ -134,26 +133,26 @@ fn check_destination<T: ReadTables>(
     from: u32,
     to: &Target,
 ) -> Result<(), RuleError> {
-    let name = &to.info.name;
+    let target = to.info.name.clone();
     if from == to.index {
         return Ok(());
     }
     let data = deployment.placement.data.get(service);
     if data.is_some_and(|data| data.owners().contains(to.index)) {
-        return Err(invalid("to", format!("{name} has the data of another instance of {service}")));
+        return Err(InvalidValue::DestinationTaken { service: service.clone(), target }.into());
     }
 
     let pool = Pool::of(tables, &deployment.environment)?;
     if !pool.members.contains(to.index) || pool.leaving.contains(to.index) {
-        return Err(invalid("to", format!("{name} is not a target of {}", deployment.environment)));
+        return Err(InvalidValue::DestinationOutside { environment: deployment.environment.clone(), target }.into());
     }
     let live = live_services(tables, deployment, None)?;
     if let Some(live) = live.iter().find(|live| live.name == *service)
         && !deployment.is_detached()
         && !to.is_selected_by(&live.settings.select)
     {
-        let labels = joined_labels(&live.settings.select);
-        return Err(invalid("to", format!("{service} selects {labels}, which {name} lacks")));
+        let select = live.settings.select.clone();
+        return Err(InvalidValue::DestinationNotSelected { service: service.clone(), select, target }.into());
     }
     Ok(())
 }

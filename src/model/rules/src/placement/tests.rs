@@ -3,7 +3,7 @@
 use crate::apply::effects;
 use roaring::RoaringBitmap;
 use swell_pipeline_file::PipelineFile;
-use swell_records::{
+use swell_records::{rejection::{InvalidValue, Rejection}, 
     fleet::{
         EnvironmentAction, EnvironmentEdit, FleetAction, Target, connected, observation::Progress,
     },
@@ -459,4 +459,12 @@ assert!(world.deployment().split.unwrap().weight().0 > 0);
 while world.drive(id) == "checks" { world.pass_checks(id).unwrap(); }
 assert_eq!(world.drive(id), "deployed");
 }
+}
+
+#[test]
+fn move_must_say_which_of_several_instances_it_means() {
+let mut world = deployed(3, "data = ['db']\ninstances = 2");
+let free = (0..3).find(|target| !running(&world).contains(target)).unwrap();
+let refusal = world.try_apply(move_to(free, MovedData::Empty)).unwrap_err();
+assert_eq!(refusal, Rejection::InvalidValue(InvalidValue::SourceAmbiguous(name("web"))));
 }
