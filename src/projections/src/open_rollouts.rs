@@ -34,7 +34,7 @@ impl OpenRollouts {
         for change in &batch.changes {
             match change {
                 Change::Rollout(head) => self.put(head),
-                // This record always comes after its rollout, and is written only once.
+                // This record always comes after its rollout, and never loses a target.
                 Change::RolloutPlanTargets(plan) => self.add_targets(plan),
                 _ => {}
             }

@@ -25,6 +25,8 @@
   let insisted = $state(false);
   /** The release and environment for which the server has asked for force. */
   let refused = $state<string>();
+  /** The release and environment for which the server has asked for the choice. */
+  let asked = $state<string>();
   let plan = $state.raw<Plan>();
   let planChoice = $state<PlanChoice>();
   let busy = $state(false);
@@ -39,7 +41,8 @@
   const texts = $derived(Object.fromEntries(fields.map((field) => [field.name, entered(textOf(field))])));
   const goal = $derived(`${plan?.release} ${plan?.environment}`);
   const forced = $derived(insisted && refused === goal);
-  const input = $derived({ why: entered(why), choice, texts, checked, forced, urgent, plan });
+  const offersChoice = $derived(!action.choice?.code || asked === goal);
+  const input = $derived({ why: entered(why), choice: offersChoice ? choice : "", texts, checked, forced, urgent, plan });
   const needsReason = $derived(action.reason === "required" || forced || urgent || (checked && action.option?.needsReason));
   const command = $derived(shellLine(["swell", ...action.command(input), ...flag("--why", input.why)]));
   const ready = $derived(!busy && (!action.plan || plan !== undefined));
@@ -53,6 +56,7 @@
     if (unanswered?.command !== command) unanswered = { command, key: crypto.getRandomValues(new Uint32Array(4)).join("-") };
     // The dialog may be closed, and its action gone, by the time the server refuses.
     const [forceCode, attempted] = [action.force?.code, goal];
+    const choiceCode = action.choice?.code;
     busy = true;
     problem = undefined;
     try {
@@ -72,6 +76,7 @@
     } catch (error) {
       problem = Problem.from(error);
       if (forceCode && problem.code === forceCode) [refused, insisted] = [attempted, false];
+      if (choiceCode && problem.code === choiceCode) asked = attempted;
       if (!problem.retryable) {
         unanswered = undefined;
         planChoice?.refresh();
@@ -107,7 +112,7 @@
         {/if}
         {#if action.change}<ChangeSummary {...action.change} />{/if}
         {#each fields.filter(({ when }) => !when) as field (field.name)}{@render entry(field)}{/each}
-        {#if action.choice}
+        {#if action.choice && offersChoice}
           <label class="field">
             {action.choice.label}
             <select data-first required bind:value={choice}>

@@ -57,8 +57,8 @@ export interface Action {
   operation: Operation;
   danger?: boolean;
   reason?: "optional" | "required";
-  /** Without `initial`, the person must choose. */
-  choice?: { label: string; options: [value: string, label: string][]; initial?: string };
+  /** Without `initial`, the person must choose. With `code`, it appears only after a refusal with that code. */
+  choice?: { label: string; options: [value: string, label: string][]; initial?: string; code?: string };
   fields?: Field[];
   option?: { label: string; needsReason?: boolean };
   /** An option that needs a reason, and is offered once the server has refused the action with this code. */

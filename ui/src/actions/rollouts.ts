@@ -5,6 +5,11 @@ import type { Rollout } from "../api/types";
 import { to } from "../shell/router.svelte";
 import { type Action, flag } from "./action.svelte";
 
+const migrationOptions: [string, string][] = [
+  ["skip", "Skip it, because it ran before the restore"],
+  ["run", "Run it"],
+];
+
 export const deploy = (pipeline: string, environment?: string, release?: string): Action => ({
   label: "Deploy",
   icon: Rocket,
@@ -16,19 +21,22 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
   option: { label: "If the environment is frozen, wait for the end of the freeze" },
   urgent: "Skip every bake. Probes, approvals and freezes still apply",
   force: { code: "quarantined_elsewhere", label: "Deploy it although it was rolled back in another environment" },
-  command: ({ plan, checked, forced, urgent }) => [
+  choice: { code: "migration_undecided", label: "Its migration", options: migrationOptions },
+  command: ({ plan, choice, checked, forced, urgent }) => [
     "deploy",
     pipeline,
     ...flag("--env", plan?.environment),
     ...flag("--release", plan?.release),
+    ...flag("--migration", choice || undefined),
     ...(checked ? ["--queue"] : []),
     ...(forced ? ["--force"] : []),
     ...(urgent ? ["--now"] : []),
   ],
-  async run({ plan, why, checked, forced, urgent }, headers) {
+  async run({ plan, why, choice, checked, forced, urgent }, headers) {
     const request = {
       pipeline,
       queue: checked,
+      migration: (choice || undefined) as "run" | "skip" | undefined,
       force: forced,
       now: urgent,
       lift_hold: true,
@@ -46,13 +54,7 @@ export const deployDetached = (pipeline: string, environment: string): Action =>
   ...deploy(pipeline, environment),
   effect:
     "This replaces what the targets have kept since the restore. The release gets the secrets and flags that the cluster has now.",
-  choice: {
-    label: "If the release has a migration",
-    options: [
-      ["skip", "Skip it, because it ran before the restore"],
-      ["run", "Run it"],
-    ],
-  },
+  choice: { label: "If the release has a migration", options: migrationOptions },
   option: { label: "Deploy it even if the targets run a newer release" },
   force: { code: "data_unlocated", label: "Start the service even if its directory is empty" },
   command: ({ plan, choice, checked, forced, urgent }) => [

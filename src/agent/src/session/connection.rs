@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use tokio::{
+use tokio::{task::spawn_blocking, 
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until},
 };
@@ -148,8 +148,8 @@ let mut inventory = desired.inventory(|id| {
 for (id, held) in &mut inventory.deployments {
 let data = context.data_dir.clone();
 let folder = context.layout().folder(id);
-let secrets = blocking(move || Secrets::load(&data, &folder)).await;
-held.secrets = secrets.set_at(&held.release);
+let secrets = spawn_blocking(move || Secrets::load(&data, &folder)).await;
+held.secrets = secrets.unwrap_or_default().set_at(&held.release);
 }
 inventory
 }

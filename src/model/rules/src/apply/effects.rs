@@ -3,18 +3,17 @@
 
 use swell_records::{
     command::Action,
-    fleet::{Environment, EnvironmentAction, FleetAction, connected_of},
+    fleet::{Environment, EnvironmentAction, FleetAction, connected_of, members},
     lifecycle::{Consequence, InstanceChange},
     placement::PlacementAction,
     rejection::RuleError,
     rollout::{Deployment, Rollout, deployed::deployments_in},
-    tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError},
+    tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 use swell_values::{ids::ServiceName, principal::Principal};
 
 use super::tried;
-use crate::placement::{AssignedInstances, AssignedService, Reported};
-use crate::{rollout::canary};
+use crate::{placement::{AssignedInstances, AssignedService, Reported}, rollout::canary};
 
 /// Lists how `action` would change the instances of each service. Empty if it would be rejected.
 ///
