@@ -18,6 +18,7 @@ pub mod secret;
 pub mod services;
 pub mod skipped_push;
 pub mod targets;
+pub mod task;
 mod tests;
 pub mod wait;
 pub mod why;

@@ -143,6 +143,9 @@ pub struct LeftoversView {
     pub unreachable: TargetSet,
     /// Whether records are still being deleted or moved. Until then, the name cannot be reused.
     pub cleaning_up: bool,
+    /// A gateway that has disconnected. Instances that it may route to keep running until it
+    /// returns or is lost.
+    pub awaited_gateway: Option<String>,
 }
 
 /// Query of a change that supports a dry run.

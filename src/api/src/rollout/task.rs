@@ -8,7 +8,7 @@ use swell_records::{
 use swell_system::cron::next_time;
 use swell_values::{
     ids::{EnvironmentName, PipelineName, ServiceName, TargetName},
-    units::Millis,
+    units::{Millis, Timestamp},
 };
 use utoipa::{IntoParams, ToSchema};
 
@@ -148,17 +148,26 @@ pub struct ScheduleView {
     /// The next scheduled time that has not had a run yet. Missing if the cron expression or the
     /// time zone is invalid.
     pub next_at: Option<u64>,
+    /// The earlier run that must end first, if `next_at` has passed.
+    pub waits_for: Option<String>,
 }
 
 impl ScheduleView {
     /// The schedules of one deployment.
-    pub fn all(history: &TaskHistory) -> impl Iterator<Item = Self> {
-        history.schedules.iter().map(|(name, schedule)| Self {
-            name: name.clone(),
-            environment: history.environment.to_string(),
-            cron: schedule.cron.clone(),
-            time_zone: schedule.time_zone.clone(),
-            next_at: next_time(&schedule.cron, &schedule.time_zone, schedule.served_until.0).ok(),
+    pub fn all(history: &TaskHistory, now: Timestamp) -> impl Iterator<Item = Self> {
+        history.schedules.iter().map(move |(name, schedule)| {
+            let next_at =
+                next_time(&schedule.cron, &schedule.time_zone, schedule.served_until.0).ok();
+            let is_due = next_at.is_some_and(|at| at <= now.0);
+            let open = history.runs.iter().find(|(id, of)| of == name && history.open.contains(id));
+            Self {
+                name: name.clone(),
+                environment: history.environment.to_string(),
+                cron: schedule.cron.clone(),
+                time_zone: schedule.time_zone.clone(),
+                next_at,
+                waits_for: if is_due { open.map(|(id, _)| id.to_string()) } else { None },
+            }
         })
     }
 }
@@ -275,4 +284,31 @@ pub struct TaskInput {
 pub struct TaskInputView {
     /// Total number of bytes accepted so far. Send any bytes beyond this offset again.
     pub next: u64,
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use swell_records::{tables::MemoryTables, task::Schedule};
+    use swell_values::{ids::TaskId, testing::name};
+
+    use super::*;
+
+    #[test]
+    fn overdue_schedule_names_the_run_that_it_waits_for() {
+        let mut history =
+            TaskHistory::load(&MemoryTables::new(), &name("shop"), &name("live")).unwrap();
+        let schedule = Schedule {
+            cron: "* * * * *".into(),
+            time_zone: "UTC".into(),
+            served_until: Timestamp(0),
+        };
+        history.schedules.insert("dump".into(), schedule);
+        history.runs.push((TaskId(5), "dump".into()));
+        history.open.push(TaskId(5));
+
+        let wait_at = |now| ScheduleView::all(&history, Timestamp(now)).next().unwrap().waits_for;
+        assert_eq!(wait_at(59_000), None);
+        assert_eq!(wait_at(61_000).unwrap(), "j5");
+    }
 }

@@ -247,6 +247,17 @@ impl<'a> Change<'a> {
     }
 }
 
+fn wait_line(left: &LeftoversView) -> String {
+    let targets = human::count(left.stopping.count, "target");
+    match &left.awaited_gateway {
+        Some(gateway) => format!(
+            "waiting up to a minute for gateway {gateway}, which is disconnected and may still \
+             send requests to {targets}"
+        ),
+        None => format!("waiting for instances to stop on {targets}"),
+    }
+}
+
 /// Polls until instances remain only on unreachable targets and cleanup has finished. Returns the
 /// last response.
 async fn await_leftovers(
@@ -256,18 +267,17 @@ async fn await_leftovers(
     name: &str,
 ) -> Result<Answer<LeftoversView>> {
     let request = api::get_leftovers(kind, name);
-    let mut stopping = 0;
+    let mut shown = String::new();
     loop {
         let answer = poll::answer(context, || client.send(request.clone())).await?;
         let left = &answer.view;
         if left.stopping.count == 0 && !left.cleaning_up {
             return Ok(answer);
         }
-        if std::mem::replace(&mut stopping, left.stopping.count) != stopping {
-            context.output.progress(format!(
-                "waiting for instances to stop on {}",
-                human::count(stopping, "target")
-            ));
+        let line = wait_line(left);
+        if line != shown && left.stopping.count > 0 {
+            context.output.progress(&line);
+            shown = line;
         }
         tokio::time::sleep(context.pace.events_pause).await;
     }

@@ -148,11 +148,11 @@ async fn list(
         let mut text = table(header, items.into_iter().map(row), "no task has run");
         if !schedules.is_empty() {
             let rows = schedules.into_iter().map(|schedule| {
-                let next = schedule
-                    .next_at
-                    .map_or("never: check `cron` and `time_zone`".to_owned(), |at| {
-                        human::date_time(at, &context.zone)
-                    });
+                let next = match (schedule.waits_for, schedule.next_at) {
+                    (Some(run), _) => format!("when {run} has ended"),
+                    (None, Some(at)) => human::date_time(at, &context.zone),
+                    (None, None) => "never: check `cron` and `time_zone`".to_owned(),
+                };
                 [schedule.name, schedule.environment, schedule.cron, schedule.time_zone, next]
             });
             text += &format!(

@@ -344,11 +344,11 @@ pub async fn leftovers(
         LeftoverKind::Target => Subject::Target(parsed(&name)?),
     };
     app.read(move |view| {
-        let Leftovers { stopping, unreachable, is_cleaning_up: cleaning_up } =
+        let Leftovers { stopping, unreachable, is_cleaning_up: cleaning_up, awaited_gateway } =
             Leftovers::of(view, &subject)?;
         let stopping = target_set(view, &stopping, NAMED_MAX)?;
         let unreachable = target_set(view, &unreachable, NAMED_MAX)?;
-        Ok(Json(LeftoversView { stopping, unreachable, cleaning_up }))
+        Ok(Json(LeftoversView { stopping, unreachable, cleaning_up, awaited_gateway }))
     })
     .await
 }

@@ -30,6 +30,7 @@ use swell_values::{
     principal::Role,
     subject::Subject,
 };
+use swell_views::task::task_view;
 use swell_wire::task::messages::{
     AssignedTask, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, OutputPart, TaskExchange,
 };
@@ -47,6 +48,7 @@ pub async fn list(
     Params(query): Params<TaskFilter>,
 ) -> Result<Json<TasksView>, Problem> {
     let limit = page::limit(query.limit)?;
+    let now = app.node.now();
     app.read(move |view| {
         let _: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
         let mut histories: Vec<TaskHistory> =
@@ -59,11 +61,16 @@ pub async fn list(
         ids.sort_unstable();
         let mut items = Vec::new();
         for id in ids.into_iter().rev().take(limit) {
-            items.extend(view.get::<TaskRun>(&key(id.0))?.map(TaskView::from));
+            if let Some(run) = view.get::<TaskRun>(&key(id.0))? {
+                items.push(task_view(view, run)?);
+            }
         }
         Ok(Json(TasksView {
             items,
-            schedules: histories.iter().flat_map(ScheduleView::all).collect(),
+            schedules: histories
+                .iter()
+                .flat_map(|history| ScheduleView::all(history, now))
+                .collect(),
         }))
     })
     .await
@@ -81,11 +88,8 @@ pub async fn get(State(app): State<App>, At(id): At<TaskId>) -> Result<Answer<Ta
 
 fn shown(app: &App, id: TaskId) -> Result<Answer<TaskView>, Problem> {
     app.read_here(|view| {
-        Ok(Answer::read(
-            view,
-            existing::<TaskRun>(view, &key(id.0), || Subject::Task(id))?.into(),
-            None,
-        ))
+        let run: TaskRun = existing(view, &key(id.0), || Subject::Task(id))?;
+        Ok(Answer::read(view, task_view(view, run)?, None))
     })
 }
 

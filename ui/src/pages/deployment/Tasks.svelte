@@ -26,12 +26,18 @@
     {#snippet children({ items, schedules })}
       {#if schedules.length > 0}
         <ul class="rows" aria-label="Schedules">
-          {#each schedules as { name, cron, time_zone, next_at } (name)}
+          {#each schedules as { name, cron, time_zone, next_at, waits_for } (name)}
             <li class="row wrap">
               <div class="schedule">
                 <p><strong>{name}</strong> <span class="muted small"><code>{cron}</code> in {time_zone}</span></p>
                 <p class="muted small">
-                  {next_at ? `Next run: ${fullTime(next_at)}` : "No next run. Check the expression and the time zone."}
+                  {#if waits_for}
+                    Next run: when {waits_for} has ended
+                  {:else if next_at}
+                    Next run: {fullTime(next_at)}
+                  {:else}
+                    No next run. Check the expression and the time zone.
+                  {/if}
                 </p>
               </div>
               <ActionButton action={runNow(pipeline, environment, name)} small />

@@ -7,12 +7,13 @@ use roaring::RoaringBitmap;
 use swell_records::{
     cluster::Cluster,
     fleet::{
-        Environment, ObservedSets, ObservedTargets, TargetByName, connected_of, members,
+        Environment, ObservedSets, ObservedTargets, RegisteredGateway, TargetByName, connected_of,
+        members,
         observed::{of_pipeline, running_on},
     },
     lifecycle::Cleanup,
     rollout::{Deployment, deployment_key},
-    tables::{ReadTables, TablesError, key},
+    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 use swell_values::{ids::DeploymentId, subject::Subject};
 
@@ -25,6 +26,9 @@ pub struct Leftovers {
     pub unreachable: RoaringBitmap,
     /// Whether the leader is still deleting or moving records.
     pub is_cleaning_up: bool,
+    /// A gateway that is disconnected but not yet lost. It may still route to the stopping
+    /// instances, so they keep running.
+    pub awaited_gateway: Option<String>,
 }
 
 impl Leftovers {
@@ -55,8 +59,15 @@ impl Leftovers {
             unreachable: left - &stopping,
             stopping,
             is_cleaning_up: Cleanup::is_running(tables, subject)?,
+            awaited_gateway: awaited_gateway(tables)?,
         })
     }
+}
+
+fn awaited_gateway<T: ReadTables>(tables: &T) -> Result<Option<String>, TablesError> {
+    let gateways: Vec<RegisteredGateway> = tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
+    let away = gateways.into_iter().find(|gateway| !gateway.is_connected() && !gateway.is_lost);
+    Ok(away.map(|gateway| gateway.name))
 }
 
 /// The `targets` that have not stopped the deployment, although they should not run it.
@@ -73,4 +84,30 @@ fn undesired<T: ReadTables>(
         targets -= members(tables, &id.environment)? - leaving;
     }
     Ok(&targets - ObservedSets::of(tables, id, &targets)?.settled_on(None))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use swell_values::{ids::GatewayId, service::ServedServices, testing::name};
+
+    use super::*;
+    use crate::testing::World;
+
+    #[test]
+    fn disconnected_gateway_is_awaited_until_it_is_lost() {
+        let mut world = World::new();
+        for is_lost in [false, true] {
+            world.put(&RegisteredGateway {
+                id: GatewayId("5e".into()),
+                name: "edge".into(),
+                serves: ServedServices::All,
+                revision: 1,
+                disconnected_at: Some(world.now),
+                is_lost,
+            });
+            let left = Leftovers::of(&world.tables, &Subject::Pipeline(name("shop"))).unwrap();
+            assert_eq!(left.awaited_gateway.is_none(), is_lost);
+        }
+    }
 }

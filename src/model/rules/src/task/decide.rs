@@ -7,12 +7,12 @@ use swell_records::{
     fleet::{Target, connected_of, cordoned_of, lost_of, members, outdated::OutdatedMachines},
     gate::Gate,
     release::{Release, release_key},
-    rollout::{Deployment, Rollout},
+    rollout::{Deployment, Rollout, TargetSample},
     tables::{ReadTables, TablesError, key},
     task::{TaskExit, TaskHistory, TaskRun, TaskState, Trigger},
 };
 use swell_values::{
-    ids::{DeploymentId, EnvironmentName, TaskId},
+    ids::{DeploymentId, EnvironmentName, TargetName, TaskId},
     units::{Millis, Timestamp},
 };
 
@@ -113,6 +113,49 @@ pub fn earlier_migration<T: ReadTables>(
         .into_iter()
         .find(|other| other.is_migration() && other.id < run.id)
         .map(|other| other.id))
+}
+
+/// Why a queued run has no target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TaskWait {
+    /// Another migration has to end first.
+    EarlierMigration(TaskId),
+    /// The target that has the data of the task's service cannot run it now.
+    Data(TargetName),
+    /// The targets that could run it are disconnected, cordoned or not upgraded.
+    Targets(TargetSample),
+    /// The task's service is placed nowhere.
+    Unplaced,
+}
+
+/// Why `run` has no target. None if it has one, or is not queued.
+///
+/// # Errors
+/// When state cannot be read.
+pub fn waits_for<T: ReadTables>(
+    tables: &T,
+    run: &TaskRun,
+) -> Result<Option<TaskWait>, TablesError> {
+    if run.state != TaskState::Queued || run.target.is_some() {
+        return Ok(None);
+    }
+    if let Some(earlier) = earlier_migration(tables, run)? {
+        return Ok(Some(TaskWait::EarlierMigration(earlier)));
+    }
+    let Some(release) = tables.get::<Release>(&release_key(&run.release))? else { return Ok(None) };
+
+    let targets = if let Trigger::Manual { target: Some(target), .. } = run.trigger {
+        RoaringBitmap::from([target])
+    } else if let Some(oldest) = oldest_data(tables, &release, run)? {
+        let target: Option<Target> = tables.get(&key(oldest))?;
+        return Ok(Some(target.map_or(TaskWait::Unplaced, |it| TaskWait::Data(it.info.name))));
+    } else {
+        targets_of_task(tables, &release, &run.environment, &run.settings)?
+    };
+    if targets.is_empty() {
+        return Ok(Some(TaskWait::Unplaced));
+    }
+    Ok(Some(TaskWait::Targets(TargetSample::of(tables, &targets)?)))
 }
 
 /// The members of `environment` on which `task` may run: those that run its service. For a service

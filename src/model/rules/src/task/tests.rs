@@ -14,6 +14,7 @@ use swell_values::{
 };
 use swell_wire::task::messages::OutputPart;
 
+use super::decide::{TaskWait, waits_for};
 use crate::testing::World;
 
 const OK: TaskExit = TaskExit::Status(0);
@@ -260,4 +261,24 @@ fn scheduled_run_on_a_lost_target_ends_if_it_is_idempotent_or_the_target_is_remo
         world.ok(TaskAction::Advance { id });
         assert!(history(&world).open.is_empty());
     }
+}
+
+#[test]
+fn queued_run_names_the_absent_target_that_has_its_data() {
+    let file = "[service.db]\ncommand = ['db']\ndata = ['rows']\ninstances = 1";
+    let (mut world, file) = World::with_fleet(1, file);
+    world.deployed(1, &file);
+    world.ok(FleetAction::Drain { name: name("web-0"), why: None, allow_outage: true });
+    world.ok(TaskAction::Request {
+        environment: name("production"),
+        pipeline: name("shop"),
+        task: None,
+        command: vec!["dump".into()],
+        service: None,
+        timeout: None,
+        target: None,
+        input: None,
+    });
+    let wait = waits_for(&world.tables, &world.runs()[0]).unwrap();
+    assert_eq!(wait, Some(TaskWait::Data(name("web-0"))));
 }
