@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod optional_fields;
+
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
@@ -389,12 +391,18 @@ fn print_golden() {
         why: None,
     });
 
+    let plain = world.clone();
+    optional_fields::fill(&mut world);
     for table in Table::ALL {
-        match of_table!(table, first(&world)) {
-            Some((key, value)) => {
-                println!("golden {} -{} {}", table.name(), hex::encode(key), hex::encode(value))
+        let mut shapes = vec![of_table!(table, first(&plain)), of_table!(table, first(&world))];
+        shapes.dedup();
+        for shape in shapes {
+            match shape {
+                Some((key, value)) => {
+                    println!("golden {} -{} {}", table.name(), hex::encode(key), hex::encode(value))
+                }
+                None => println!("missing {}", table.name()),
             }
-            None => println!("missing {}", table.name()),
         }
     }
 }
