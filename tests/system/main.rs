@@ -63,6 +63,7 @@ mod servers;
 mod service_secrets;
 mod services;
 mod shared_target;
+mod slow_clients;
 mod slow_disks;
 mod spare_gateway;
 mod switch_outage;

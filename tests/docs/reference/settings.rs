@@ -167,6 +167,9 @@ fn shown_keys(tables: &[Table], table: &Table) -> BTreeSet<String> {
     table.settings.iter().map(|setting| setting.key.clone()).chain(below).collect()
 }
 
+/// Keys that were renamed. They are still accepted, but have no row of their own.
+const FORMER_NAMES: [&str; 1] = ["replay_body_max"];
+
 /// The keys that the code accepts in `table`. Its parser lists them when it refuses an unknown key.
 fn accepted_keys(table: &Table) -> BTreeSet<String> {
     fn refusal<T: DeserializeOwned>(value: toml::Value) -> String {
@@ -191,7 +194,8 @@ fn accepted_keys(table: &Table) -> BTreeSet<String> {
     let (_, expected) = refusal
         .split_once("`unknown`, expected")
         .unwrap_or_else(|| panic!("{}: {refusal}", table.header));
-    expected.lines().next().unwrap().split('`').skip(1).step_by(2).map(str::to_owned).collect()
+    let keys = expected.lines().next().unwrap().split('`').skip(1).step_by(2);
+    keys.filter(|key| !FORMER_NAMES.contains(key)).map(str::to_owned).collect()
 }
 
 /// The table cells of a setting: the key, the default and the meaning.

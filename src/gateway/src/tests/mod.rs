@@ -7,6 +7,7 @@ mod connections;
 mod correctness;
 mod framing;
 mod https;
+mod limits;
 mod resilience;
 mod split;
 mod state;
