@@ -8,7 +8,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use super::endpoint::Endpoint;
+use super::{affinity::Affinity, endpoint::Endpoint};
 use crate::telemetry::measure::ReleaseMeter;
 use swell_values::ids::ReleaseId;
 use swell_wire::routing::table::Instance;
@@ -76,36 +76,46 @@ impl Candidates {
     }
 }
 
-/// Like [`pick_untried`], but falls back to an instance that was already tried. Returns `None` only
-/// if all pools are empty.
-pub fn pick<'p>(
-    pools: &[&'p Candidates],
-    tried: &[SocketAddr],
-    now_ms: u64,
-) -> Option<&'p Arc<Candidate>> {
-    pick_untried(pools, tried, now_ms).or_else(|| pick_among(pools, |_| true))
+/// What the choice of an instance depends on, besides the instances.
+#[derive(Debug, Clone, Copy)]
+pub struct Choice<'t> {
+    /// The addresses at which the request has already failed.
+    pub tried: &'t [SocketAddr],
+    /// The user, if the service keeps each user on one instance. The load then does not count.
+    pub affinity: Option<Affinity>,
+    pub now_ms: u64,
 }
 
-/// Chooses an instance that is not in `tried`, preferring earlier pools. An ejected instance is
-/// used if no other is left, so the last instance always stays in use. A retry avoids instances on
-/// lost targets, because most of those may be gone.
+/// Like [`pick_untried`], but falls back to an instance that was already tried. Returns `None` only
+/// if all pools are empty.
+pub fn pick<'p>(pools: &[&'p Candidates], choice: Choice<'_>) -> Option<&'p Arc<Candidate>> {
+    pick_untried(pools, choice, |_| true).or_else(|| pick_among(pools, choice, |_| true))
+}
+
+/// Chooses an `allowed` instance that was not tried, preferring earlier pools. An ejected instance
+/// is used if no other is left, so the last instance always stays in use. A retry avoids instances
+/// on lost targets, because most of those may be gone.
 pub fn pick_untried<'p>(
     pools: &[&'p Candidates],
-    tried: &[SocketAddr],
-    now_ms: u64,
+    choice: Choice<'_>,
+    allowed: impl Fn(&Candidate) -> bool,
 ) -> Option<&'p Arc<Candidate>> {
-    let fresh = |c: &Candidate| !tried.contains(&c.endpoint.address);
-    let usable = |c: &Candidate| fresh(c) && !c.endpoint.is_ejected(now_ms);
-    pick_among(pools, |c| usable(c) && (tried.is_empty() || !c.is_lost))
-        .or_else(|| pick_among(pools, usable))
-        .or_else(|| pick_among(pools, fresh))
+    let fresh = |c: &Candidate| allowed(c) && !choice.tried.contains(&c.endpoint.address);
+    let usable = |c: &Candidate| fresh(c) && !c.endpoint.is_ejected(choice.now_ms);
+    pick_among(pools, choice, |c| usable(c) && (choice.tried.is_empty() || !c.is_lost))
+        .or_else(|| pick_among(pools, choice, usable))
+        .or_else(|| pick_among(pools, choice, fresh))
 }
 
 fn pick_among<'p>(
     pools: &[&'p Candidates],
+    choice: Choice<'_>,
     allowed: impl Fn(&Candidate) -> bool,
 ) -> Option<&'p Arc<Candidate>> {
-    pools.iter().flat_map(|pool| &pool.0).find_map(|list| less_loaded_of_two(list, &allowed))
+    pools.iter().flat_map(|pool| &pool.0).find_map(|list| match choice.affinity {
+        Some(user) => list.iter().filter(|c| allowed(c)).max_by_key(|c| user.score(&c.endpoint)),
+        None => less_loaded_of_two(list, &allowed),
+    })
 }
 
 fn less_loaded_of_two(
@@ -149,6 +159,8 @@ mod tests {
     use super::*;
     use crate::instances::endpoint::FAILURES_BEFORE_EJECTION;
 
+    const FIRST: Choice<'static> = Choice { tried: &[], affinity: None, now_ms: 2 };
+
     fn candidate(port: u16) -> Arc<Candidate> {
         let endpoint = Arc::new(Endpoint::new(([127, 0, 0, 1], port).into()).unwrap());
         let release = Arc::new("shop@1".parse().unwrap());
@@ -169,7 +181,7 @@ mod tests {
     }
 
     fn port(candidates: &Candidates, tried: &[SocketAddr]) -> u16 {
-        pick(&[candidates], tried, 2).unwrap().endpoint.address.port()
+        pick(&[candidates], Choice { tried, ..FIRST }).unwrap().endpoint.address.port()
     }
 
     #[test]
@@ -186,7 +198,7 @@ mod tests {
         eject(&candidates.0[0][0]);
         assert_eq!(port(&candidates, &[]), 1);
         assert_eq!(port(&candidates, &[candidates.0[0][0].endpoint.address]), 1);
-        assert!(pick(&[&Candidates::default()], &[], 2).is_none());
+        assert!(pick(&[&Candidates::default()], FIRST).is_none());
     }
 
     #[test]
@@ -200,7 +212,7 @@ mod tests {
     fn load_is_spread_evenly() {
         let candidates = Candidates([(1..=10).map(candidate).collect(), vec![], vec![]]);
         let guards: Vec<_> =
-            (0..1000).map(|_| pick(&[&candidates], &[], 2).unwrap().endpoint.begin()).collect();
+            (0..1000).map(|_| pick(&[&candidates], FIRST).unwrap().endpoint.begin()).collect();
         let most = candidates.iter().map(|c| c.endpoint.in_flight()).max().unwrap();
         assert!(most <= 105, "{most} of {} on one of ten", guards.len());
     }

@@ -1,13 +1,12 @@
 //! The instances of a service, divided between the arms of its split, and the rules for falling
 //! back to another arm.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use swell_analysis::{Arm, Weight};
-use swell_records::rollout::Split;
-use swell_wire::routing::table::Instance;
+use swell_wire::routing::table::{Instance, ServiceRoute};
 
-use super::balance::{Candidate, Candidates, Place, pick, pick_untried};
+use super::balance::{Candidate, Candidates, Choice, Place, pick, pick_untried};
 
 /// The instances that a request is meant for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,9 +38,10 @@ impl Pools {
     /// Divides `serving` for a gateway at `place`.
     pub fn new(
         serving: &[(&Instance, Arc<Candidate>)],
-        split: Option<&Split>,
+        route: &ServiceRoute,
         place: &Place,
     ) -> Self {
+        let split = route.split.as_deref();
         let mut pools = Self {
             is_complete: split
                 .is_some_and(|split| split.trial().is_none() && split.weight() >= Weight::ALL),
@@ -50,6 +50,15 @@ impl Pools {
             ..Self::default()
         };
         let has_round = split.is_some_and(|split| split.at_gateway(&place.region).round.is_some());
+
+        // With affinity, a user's instance must depend neither on the gateway's zone nor on the
+        // rounds of a trial.
+        let has_pairs = has_round && !route.proxy.affinity;
+        let mut place = place.clone();
+        if route.proxy.affinity {
+            place.zone.clear();
+        }
+
         let changed: BTreeSet<_> = serving
             .iter()
             .filter(|(_, candidate)| candidate.is_new)
@@ -60,7 +69,7 @@ impl Pools {
             let add_to =
                 |pool: &mut Candidates| pool.add(place.distance(instance), Arc::clone(candidate));
             add_to(if candidate.is_new { &mut pools.new } else { &mut pools.old });
-            if has_round && !candidate.is_new {
+            if has_pairs && !candidate.is_new {
                 add_to(if changed.contains(&instance.target) {
                     &mut pools.paired
                 } else {
@@ -76,31 +85,34 @@ impl Pools {
         if self.is_complete { Wanted::Arm(Arm::New) } else { Wanted::Old }
     }
 
-    /// Chooses an instance for a request. `tried` lists the addresses at which the request has
-    /// already failed.
+    /// Chooses an instance for a request.
     ///
     /// The other release is used only if the wanted one has no instance at all, or as the last
     /// resort for a retry during a trial.
-    pub fn pick(
-        &self,
-        wanted: Wanted,
-        tried: &[SocketAddr],
-        now_ms: u64,
-    ) -> Option<&Arc<Candidate>> {
+    pub fn pick(&self, wanted: Wanted, choice: Choice<'_>) -> Option<&Arc<Candidate>> {
         let Self { new, old, paired, rest, .. } = self;
         match wanted {
-            Wanted::Preview => pick(&[new], tried, now_ms),
-            Wanted::Arm(Arm::New) if self.is_irreversible => pick(&[new], tried, now_ms),
-            Wanted::Arm(Arm::New) if new.is_empty() => pick(&[old], tried, now_ms),
-            Wanted::Arm(Arm::New) if self.is_on_trial => pick_untried(&[new], tried, now_ms)
-                .or_else(|| pick_untried(&[old], tried, now_ms))
-                .or_else(|| pick(&[new], tried, now_ms)),
-            Wanted::Arm(Arm::New) => pick(&[new], tried, now_ms),
-            _ if old.is_empty() => pick(&[new], tried, now_ms),
-            Wanted::Arm(Arm::Paired) => pick(&[paired, old], tried, now_ms),
-            Wanted::Arm(Arm::Rest) => pick(&[rest, old], tried, now_ms),
-            Wanted::Old => pick(&[old], tried, now_ms),
+            Wanted::Preview => pick(&[new], choice),
+            Wanted::Arm(Arm::New) if self.is_irreversible => pick(&[new], choice),
+            Wanted::Arm(Arm::New) if new.is_empty() => pick(&[old], choice),
+            Wanted::Arm(Arm::New) if self.is_on_trial => pick_untried(&[new], choice, |_| true)
+                .or_else(|| pick_untried(&[old], choice, |_| true))
+                .or_else(|| pick(&[new], choice)),
+            Wanted::Arm(Arm::New) => pick(&[new], choice),
+            _ if old.is_empty() => pick(&[new], choice),
+            Wanted::Arm(Arm::Paired) => pick(&[paired, old], choice),
+            Wanted::Arm(Arm::Rest) => pick(&[rest, old], choice),
+            Wanted::Old => pick(&[old], choice),
         }
+    }
+
+    /// Chooses among the `allowed` instances of all releases.
+    pub fn pick_any(
+        &self,
+        choice: Choice<'_>,
+        allowed: impl Fn(&Candidate) -> bool,
+    ) -> Option<&Arc<Candidate>> {
+        pick_untried(&[&self.new, &self.old], choice, allowed)
     }
 
     /// All instances, each once.

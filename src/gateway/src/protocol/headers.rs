@@ -138,7 +138,8 @@ fn forwarded_element(client: IpAddr, host_parameter: &str, scheme: &str) -> Opti
     element.try_into().ok()
 }
 
-fn lists_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
+/// Whether the comma-separated field `name` contains `token`, in any case.
+pub fn lists_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
     headers
         .get_all(name)
         .iter()
@@ -232,10 +233,11 @@ pub fn prepare_request(
     strip_hop_by_hop(headers);
     // Drop `Expect`, because the gateway answers `100-continue` itself when it begins to read the
     // body. Drop the nonstandard `Proxy`, because CGI turns it into `HTTP_PROXY`, through which a
-    // service would send its own requests (httpoxy). Drop the two names with underscores, because
-    // WSGI would mistake them for the framing fields.
+    // service would send its own requests (httpoxy). Drop the names with underscores, because
+    // WSGI would mistake them for the framing fields or the request id.
     let is_dropped = |name: &&HeaderName| {
         matches!(name.as_str(), "expect" | "proxy" | "transfer_encoding" | "content_length")
+            || matches!(name.as_str(), "x_request_id" | "x-request_id" | "x_request-id")
             || !peer.is_trusted && is_of_a_proxy(name)
     };
     for name in headers.keys().filter(is_dropped).cloned().collect::<Vec<_>>() {
@@ -299,7 +301,8 @@ fn join_with(values: &[HeaderValue], separator: &[u8]) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&bytes.join(separator)).ok()
 }
 
-fn append_to_list(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
+/// Appends `value` to the comma-separated field `name`, and joins its lines.
+pub fn append_to_list(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
     match headers.entry(name) {
         Entry::Vacant(field) => {
             field.insert(value);

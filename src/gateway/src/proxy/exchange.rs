@@ -9,7 +9,7 @@ use crate::{
     capacity::slot::Slot,
     instances::{balance::Candidate, endpoint::InFlight},
     routes::table::LiveService,
-    split::{tally::Tally, visitor::Visitor},
+    split::{asset::Asset, tally::Tally, visitor::Visitor},
     telemetry::access_log::Line,
     transport::{outgoing::Outgoing, response_body::ResponseBody},
 };
@@ -39,6 +39,13 @@ pub struct Exchange<'a> {
     /// Whether the gateway refused the request as malformed.
     pub is_malformed: bool,
     pub upgrade: Option<Upgrade>,
+    pub request_id: Option<HeaderValue>,
+    /// Whether the client asks for a page, as a browser does when it navigates.
+    pub wants_html: bool,
+    /// Whether both the client and the service want the response compressed.
+    pub wants_gzip: bool,
+    /// Set if the request is for a fingerprinted file.
+    pub asset: Option<Asset>,
     /// The service, once forwarding to it has succeeded or failed.
     pub service: Option<Arc<LiveService>>,
     /// The instance of the last attempt that has ended.
@@ -59,9 +66,18 @@ impl<'a> Exchange<'a> {
             is_uploading: false,
             is_malformed: false,
             upgrade: None,
+            request_id: None,
+            wants_html: false,
+            wants_gzip: false,
+            asset: None,
             service: None,
             instance: None,
         }
+    }
+
+    /// The request's id, for logs and error pages.
+    pub fn request_id_text(&self) -> &str {
+        self.request_id.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default()
     }
 }
 

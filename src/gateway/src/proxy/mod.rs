@@ -1,6 +1,7 @@
 //! Answers one request, by passing it through the stages that `path` lists. These modules must not
 //! know how connections are accepted.
 
+mod error_page;
 mod exchange;
 mod inbound;
 mod own_answer;

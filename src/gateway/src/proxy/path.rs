@@ -21,9 +21,9 @@ use super::{
     inbound::Inbound,
     own_answer::OwnAnswer,
     stages::{
-        acme_challenge, attempts, client, conditional, host, https_redirect, keep_alive, logging,
-        own_response, relay, request_body, response_buffer, rewrite, routing, tunnel, user,
-        validation,
+        acme_challenge, attempts, client, compression, conditional, host, https_redirect,
+        keep_alive, logging, own_response, relay, request_body, request_id, response_buffer,
+        rewrite, routing, shared_cache, skew, tunnel, user, validation,
     },
     state::Proxy,
 };
@@ -65,6 +65,8 @@ fn arrive(exchange: &mut Exchange<'_>, request: &mut Request<Incoming>) {
     keep_alive::note_arrived(exchange, request);
     user::identify(exchange, request);
     conditional::take_date(exchange, request);
+    request_id::assign(exchange, request);
+    own_response::note_accepted(exchange, request);
 }
 
 /// Finds the service, and turns the client's request into one for an instance.
@@ -84,6 +86,7 @@ async fn admit(
     tunnel::note_wanted(exchange, &mut request);
 
     let (mut outgoing, body) = rewrite::for_instance(exchange, request, host);
+    request_id::tell_instance(exchange, &mut outgoing);
     tunnel::offer(exchange, &mut outgoing);
     request_body::receive(exchange, &service, &mut outgoing, body).await?;
 
@@ -95,7 +98,11 @@ async fn forward(
     exchange: &mut Exchange<'_>,
     routed: &mut Routed,
 ) -> Result<ProxyResponse, OwnAnswer> {
-    let answered = attempts::send(exchange, routed).await?;
+    compression::negotiate(exchange, routed);
+    skew::note_asset(exchange, routed);
+
+    let mut answered = attempts::send(exchange, routed).await?;
+    skew::recover(exchange, routed, &mut answered).await;
 
     match tunnel::accepted(exchange, &answered.response) {
         Some(upgrade) => Ok(tunnel::open(exchange, upgrade, answered)),
@@ -110,7 +117,10 @@ async fn forward(
 /// the log shows what the client receives.
 fn depart(exchange: &mut Exchange<'_>, response: &mut ProxyResponse) {
     keep_alive::close_if_unusable(exchange, response);
-    conditional::apply(exchange, response);
     user::mark(exchange, response);
+    shared_cache::protect(exchange, response);
+    conditional::apply(exchange, response);
+    compression::apply(exchange, response);
+    request_id::tell_client(exchange, response);
     logging::finish(exchange, response);
 }

@@ -16,7 +16,17 @@ pub fn problem(status: StatusCode, detail: &str) -> Response<ResponseBody> {
         "status": status.as_u16(),
         "detail": detail,
     });
-    let mut response = text(status, "application/problem+json", format!("{body}\n"));
+    refusal(status, "application/problem+json", format!("{body}\n"))
+}
+
+/// An error response with the given body. No cache may keep it, since its cause may soon be gone.
+pub fn refusal(
+    status: StatusCode,
+    media_type: &'static str,
+    body: String,
+) -> Response<ResponseBody> {
+    let mut response = text(status, media_type, body);
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if status == StatusCode::SERVICE_UNAVAILABLE {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
     }

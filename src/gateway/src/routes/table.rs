@@ -15,7 +15,7 @@ use hyper::HeaderMap;
 use tokio::sync::watch;
 
 use swell_analysis::Weight;
-use swell_pipeline_file::ProxySettings;
+use swell_pipeline_file::{AssetGlobs, ProxySettings};
 use swell_values::{ids::ReleaseId, service::ServiceKey};
 use swell_wire::{
     desired::StateVersion,
@@ -29,7 +29,7 @@ use crate::{
     clock::now_ms,
     config::hosts::Hosts,
     instances::{
-        balance::{Candidate, Place},
+        balance::{Candidate, Choice, Place},
         endpoint::{Endpoint, InFlight},
         pools::{Pools, Wanted},
         retry::RetryBudget,
@@ -53,6 +53,10 @@ pub struct LiveService {
     pub key: ServiceKey,
     /// The service's `proxy` section of the pipeline file.
     pub proxy: ProxySettings,
+    pub asset_globs: Option<AssetGlobs>,
+    pub has_several_releases: bool,
+    /// Whether the new release of its split has a share of the users, at any gateway.
+    new_has_users: bool,
     /// Instances that take new requests.
     pub pools: Pools,
     /// The new release of its split, and that release's weight at this gateway.
@@ -64,6 +68,26 @@ pub struct LiveService {
 }
 
 impl LiveService {
+    /// Chooses an instance that may have an asset which the releases in `lacking` do not have.
+    ///
+    /// A new release without users is never asked. It is either unpublished or rolled back.
+    pub fn pick_for_asset(
+        &self,
+        lacking: &[Arc<ReleaseId>],
+        tried: &[SocketAddr],
+    ) -> Option<&Arc<Candidate>> {
+        if !self.has_several_releases {
+            return None;
+        }
+
+        let is_fuse_blown = self.trial.as_ref().is_some_and(|trial| trial.is_fuse_blown());
+        let may_ask_new = self.new_has_users && !is_fuse_blown;
+        let choice = Choice { tried, affinity: None, now_ms: now_ms() };
+        self.pools.pick_any(choice, |other| {
+            (may_ask_new || !other.is_new) && !lacking.contains(&other.release)
+        })
+    }
+
     fn assign(&self, visitor: &mut Visitor, headers: &HeaderMap) -> Assignment {
         let Some(trial) = &self.trial else {
             return Assignment { wanted: self.pools.settled(), judged: None };
@@ -299,11 +323,6 @@ impl TableHandle {
     /// Assigns a request using the current table, chooses an instance, and counts the request as in
     /// flight there. Returns no instance if the service is gone or no instance may serve the
     /// request. Updates `service` to its current version.
-    ///
-    /// A caller may apply a table that omits an instance, and then see [`Endpoint::in_flight`]
-    /// reach zero. From then on, no request will reach that instance. This holds because a request
-    /// that chose from the previous table is counted first, then checks for a newer table, and
-    /// chooses again if there is one.
     pub fn begin(
         &self,
         service: &mut Arc<LiveService>,
@@ -311,18 +330,33 @@ impl TableHandle {
         headers: &HeaderMap,
         tried: &[SocketAddr],
     ) -> (Assignment, Option<(Arc<Candidate>, InFlight)>) {
+        let mut assignment = Assignment { wanted: Wanted::Old, judged: None };
+        let instance = self.begin_with(service, |service| {
+            let affinity = service.proxy.affinity.then(|| visitor.pin(headers));
+            assignment = service.assign(visitor, headers);
+            service.pools.pick(assignment.wanted, Choice { tried, affinity, now_ms: now_ms() })
+        });
+        (assignment, instance)
+    }
+
+    /// Like [`TableHandle::begin`], but `choose` picks the instance.
+    ///
+    /// A caller may apply a table that omits an instance, and then see [`Endpoint::in_flight`]
+    /// reach zero. From then on, no request will reach that instance. This holds because a request
+    /// that chose from the previous table is counted first, then checks for a newer table, and
+    /// chooses again if there is one.
+    pub fn begin_with(
+        &self,
+        service: &mut Arc<LiveService>,
+        mut choose: impl FnMut(&LiveService) -> Option<&Arc<Candidate>>,
+    ) -> Option<(Arc<Candidate>, InFlight)> {
         loop {
-            let assignment = service.assign(visitor, headers);
-            let candidate = service.pools.pick(assignment.wanted, tried, now_ms());
-            let instance =
-                candidate.map(|candidate| (Arc::clone(candidate), candidate.endpoint.begin()));
+            let instance = choose(service)
+                .map(|candidate| (Arc::clone(candidate), candidate.endpoint.begin()));
             if !service.is_replaced.load(SeqCst) {
-                return (assignment, instance);
+                return instance;
             }
-            match self.load().service(&service.key) {
-                Some(newer) => *service = Arc::clone(newer),
-                None => return (Assignment { wanted: Wanted::Old, judged: None }, None),
-            }
+            *service = Arc::clone(self.load().service(&service.key)?);
         }
     }
 
@@ -359,6 +393,14 @@ impl TableHandle {
         Arc::new(LiveService {
             key: key.clone(),
             proxy: route.proxy.clone(),
+            asset_globs: match before {
+                Some(before) if before.proxy.assets == route.proxy.assets => {
+                    before.asset_globs.clone()
+                }
+                _ => route.proxy.asset_globs(),
+            },
+            has_several_releases: route.releases.len() > 1,
+            new_has_users: split.is_some_and(|split| split.weight() > Weight::ZERO),
             pools: self.pools(key, route, endpoints),
             weight: split.map(|split| (split.new.clone(), split.at_gateway(region).shares.weight)),
             trial: split
@@ -396,7 +438,7 @@ impl TableHandle {
                 ));
             }
         }
-        Pools::new(&serving, route.split.as_deref(), &self.0.place)
+        Pools::new(&serving, route, &self.0.place)
     }
 }
 

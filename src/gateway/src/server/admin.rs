@@ -144,6 +144,15 @@ fn add_requests(out: &mut Scrape, meters: &Meters) {
         }
         out.add(&metrics::REQUESTS, &[&service, &release, &"unanswered"], counts.unanswered as f64);
         out.add(&metrics::BROKEN_BODIES, &[&service, &release], counts.broken as f64);
+
+        out.add(&metrics::ASSETS, &[&service, &release, &"served"], counts.assets.served as f64);
+        out.add(
+            &metrics::ASSETS,
+            &[&service, &release, &"fallback"],
+            counts.assets.fallbacks as f64,
+        );
+        out.add(&metrics::ASSETS, &[&service, &release, &"missing"], counts.assets.missing as f64);
+
         let sum = counts.latency_us_sum as f64 / 1e6;
         out.add_histogram(
             &metrics::REQUEST_SECONDS,

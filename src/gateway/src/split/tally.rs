@@ -57,6 +57,17 @@ impl Tally {
         tally
     }
 
+    /// The record of a request that the gateway makes by itself. Like a tester's request, it counts
+    /// for neither the judge nor the health.
+    pub fn for_metrics_only() -> Self {
+        Self::new(Assignment { wanted: Wanted::Preview, judged: None }, None, None)
+    }
+
+    /// Whether the request carried the testers' token.
+    pub fn is_tester(&self) -> bool {
+        self.is_tester
+    }
+
     fn is_assigned(&self, instance: &Candidate) -> bool {
         self.judged.as_ref().is_none_or(|(trial, user)| trial.is_new(*user) == instance.is_new)
     }

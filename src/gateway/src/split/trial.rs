@@ -14,13 +14,16 @@ use swell_analysis::{Arm, Fuse, Outcome, Recorder, Shares, User, Weight};
 use swell_records::rollout::Split;
 use swell_system::clock::unix_ms;
 use swell_values::{ids::RolloutId, service::ServiceKey, units::Millis};
-use swell_wire::routing::traffic::TrialReport;
+use swell_wire::routing::{
+    measurement::AssetCounts,
+    traffic::{TrialAssets, TrialReport},
+};
 use tokio::sync::Notify;
 
 use super::visitor::{IdSource, Visitor};
 use crate::{
     instances::pools::Wanted,
-    telemetry::measure::{Meters, lock},
+    telemetry::measure::{Meters, ReleaseMeter, lock},
 };
 
 /// How much of the old release's recent traffic serves as the baseline of a bake.
@@ -50,6 +53,25 @@ pub struct LiveTrial {
     fuse: Arc<SharedFuse>,
     /// Whether outcomes count toward the fuse. A blown fuse stays blown either way.
     is_fuse_active: bool,
+    old_assets: AssetMeter,
+    new_assets: AssetMeter,
+}
+
+/// A release's requests for assets since the trial began.
+#[derive(Debug, Clone)]
+struct AssetMeter {
+    meter: Arc<ReleaseMeter>,
+    at_start: AssetCounts,
+}
+
+impl AssetMeter {
+    fn start(meter: Arc<ReleaseMeter>) -> Self {
+        Self { at_start: meter.total().assets, meter }
+    }
+
+    fn read(&self) -> AssetCounts {
+        self.meter.total().assets.since(self.at_start)
+    }
 }
 
 /// The measurements at one weight.
@@ -116,6 +138,14 @@ impl LiveTrial {
             bake,
             fuse: before.map_or_else(|| SharedFuse::new(meters), |before| Arc::clone(&before.fuse)),
             is_fuse_active: split.has_fuse && !split.is_irreversible && has_both_arms,
+            old_assets: match before {
+                Some(before) => before.old_assets.clone(),
+                None => AssetMeter::start(meters.of(service, &split.old)),
+            },
+            new_assets: match before {
+                Some(before) => before.new_assets.clone(),
+                None => AssetMeter::start(meters.of(service, &split.new)),
+            },
         })
     }
 
@@ -191,7 +221,7 @@ impl LiveTrial {
                 bake.map_or(0, |bake| (bake.began.elapsed().as_millis() as u64).max(1)),
             ),
             is_fuse_blown: self.is_fuse_blown(),
-            assets: Default::default(),
+            assets: TrialAssets { old: self.old_assets.read(), new: self.new_assets.read() },
             report: bake.map(|bake| lock(&bake.recorder).report()).unwrap_or_default(),
         }
     }

@@ -11,6 +11,8 @@ use swell_analysis::User;
 use swell_pipeline_file::Sticky;
 use swell_records::rollout::PREVIEW_HEADER;
 
+use crate::instances::affinity::Affinity;
+
 /// The cookie that identifies a user when the pipeline file names nothing else.
 const USER_COOKIE: &str = "swell_user";
 
@@ -47,7 +49,7 @@ pub struct Visitor {
     preview: Option<HeaderValue>,
     /// The value of the cookie that the answer will set.
     new_cookie: Option<String>,
-    /// A random substitute for the id, if the request has none.
+    /// A substitute for the id, if the request has none.
     anonymous: Option<u64>,
 }
 
@@ -66,6 +68,21 @@ impl Visitor {
         let pairs = given.as_bytes().iter().zip(token.as_bytes());
         pairs.fold(0, |difference, (one, other)| std::hint::black_box(difference | (one ^ other)))
             == 0
+    }
+
+    /// Gives the user an id that stays the same even if the client keeps no cookies. Call this
+    /// before [`Visitor::user`], so that the user also stays on one release.
+    ///
+    /// A new id follows from the address, so parallel first requests agree on it. A browser keeps
+    /// the id in the cookie when its address changes.
+    pub fn pin(&mut self, headers: &HeaderMap) -> Affinity {
+        let id = match cookie(headers, USER_COOKIE) {
+            Some(id) => id,
+            None => self.new_cookie.insert(id_from_address(self.address)).as_bytes(),
+        };
+        let affinity = Affinity::of(id);
+        self.anonymous = Some(affinity.0);
+        affinity
     }
 
     /// The user behind the request. `headers` are those that the instance gets.
@@ -95,19 +112,21 @@ impl Visitor {
         })
     }
 
-    /// Sets the gateway's cookie on a response, if a new id was generated to route the request.
-    /// Also keeps a tester's response out of caches.
-    pub fn amend(&self, answer: &mut HeaderMap) {
-        if self.preview.is_some() {
-            answer.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
-        }
-        let Some(id) = &self.new_cookie else { return };
-        if let Ok(value) =
-            HeaderValue::try_from(format!("{USER_COOKIE}={id}; Path=/; HttpOnly; SameSite=Lax"))
-        {
-            answer.append(header::SET_COOKIE, value);
-        }
+    /// Whether the request carried the testers' header, with any value.
+    pub fn asks_for_preview(&self) -> bool {
+        self.preview.is_some()
     }
+
+    /// The value for `Set-Cookie`, if a new id was generated to route the request.
+    pub fn cookie_to_set(&self) -> Option<HeaderValue> {
+        let id = self.new_cookie.as_ref()?;
+        format!("{USER_COOKIE}={id}; Path=/; HttpOnly; SameSite=Lax").try_into().ok()
+    }
+}
+
+fn id_from_address(address: Option<IpAddr>) -> String {
+    let text = address.map(|address| address.to_string()).unwrap_or_default();
+    format!("{:016x}", Affinity::of(text.as_bytes()).0)
 }
 
 fn new_id() -> String {

@@ -30,6 +30,7 @@ const TEXT_BYTES_MAX: usize = 1024;
 #[derive(Debug, Serialize)]
 pub struct Line {
     time: String,
+    pub request_id: String,
     pub client: IpAddr,
     method: String,
     host: String,
@@ -56,6 +57,7 @@ impl Line {
         };
         Self {
             time: format!("{:.3}", jiff::Timestamp::now()),
+            request_id: String::new(),
             client,
             method: cut(request.method().as_str()),
             host: cut(request

@@ -12,7 +12,7 @@ use swell_analysis::{Outcome, Recent, Totals};
 use swell_system::clock::unix_ms;
 use swell_values::{ids::ReleaseId, service::ServiceKey, units::Millis};
 use swell_wire::routing::{
-    measurement::Counts,
+    measurement::{AssetCounts, Counts},
     traffic::{RECENT_WINDOW, RecentTraffic},
 };
 use tokio::sync::Notify;
@@ -95,6 +95,11 @@ impl ReleaseMeter {
         if fails_user {
             counted.recent.record_late_failure(unix_second());
         }
+    }
+
+    /// Adds the outcome of a request for an asset.
+    pub fn count_assets(&self, counts: AssetCounts) {
+        lock(&self.0).total.assets.merge(counts);
     }
 
     /// Counts since the gateway started.

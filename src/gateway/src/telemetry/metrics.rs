@@ -24,6 +24,9 @@ swell_system::declare_metrics! {
          the connection failed or timed out.";
     BROKEN_BODIES: COUNTER "swell_gateway_broken_bodies_total" ["service", "release"]
         "The number of responses whose body was cut off.";
+    ASSETS: COUNTER "swell_gateway_assets_total" ["service", "release", "result"]
+        "The number of requests for fingerprinted files. The label `result` is `served` if the \
+         release had the file, `fallback` if another release served it, or else `missing`.";
     REQUEST_SECONDS: HISTOGRAM "swell_gateway_request_seconds" ["service", "release"]
         "The time from sending a request to an instance until the response headers arrived.";
     SPLIT_WEIGHT: GAUGE "swell_gateway_split_weight" ["service", "release"]

@@ -9,6 +9,7 @@ mod framing;
 mod https;
 mod limits;
 mod resilience;
+mod responses;
 mod split;
 mod state;
 pub(super) mod support;

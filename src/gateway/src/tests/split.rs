@@ -1,6 +1,9 @@
 //! Tests with two releases of one service: which users reach which release, and what the gateway
 //! measures.
 
+mod affinity;
+mod skew;
+
 use std::{
     collections::BTreeMap,
     net::SocketAddr,

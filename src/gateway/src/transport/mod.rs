@@ -2,6 +2,7 @@
 //! an instance, and never decide about a retry.
 
 pub mod grpc_probe;
+pub mod gzip;
 pub mod outgoing;
 pub mod read_ahead;
 pub mod response_body;

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-use super::read_ahead::ReadAhead;
+use super::{gzip::Gzip, read_ahead::ReadAhead};
 use crate::{
     instances::endpoint::InFlight,
     protocol::body::{BodyError, BoxError, Idle},
@@ -26,6 +26,8 @@ pub enum ResponseBody {
     Passed(Box<Passed>),
     /// An instance's body, read ahead of the client.
     Buffered(ReadAhead),
+    /// Another body, compressed on its way.
+    Compressed(Box<Gzip<ResponseBody>>),
 }
 
 /// State of [`ResponseBody::Passed`].
@@ -58,6 +60,7 @@ impl Body for ResponseBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let passed = match self.get_mut() {
+            Self::Compressed(gzip) => return gzip.poll_next(cx),
             Self::Own(bytes) => {
                 return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
             }
@@ -78,6 +81,7 @@ impl Body for ResponseBody {
 
     fn is_end_stream(&self) -> bool {
         match self {
+            Self::Compressed(_) => false,
             Self::Own(bytes) => bytes.is_none(),
             Self::Passed(passed) => passed.body.is_end_stream(),
             Self::Buffered(body) => body.is_finished(),
@@ -86,6 +90,7 @@ impl Body for ResponseBody {
 
     fn size_hint(&self) -> SizeHint {
         match self {
+            Self::Compressed(_) => SizeHint::default(),
             Self::Own(bytes) => {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
             }

@@ -55,7 +55,10 @@ fn file(variant: u8) -> PipelineFile {
     let text = match variant % 4 {
         0 => FILE.to_owned(),
         1 => FILE.replace("[service.web]", "[service.api]"),
-        2 => FILE.replace("http = \"auto\" }", "http = \"auto\", admin = \"auto\" }"),
+        2 => FILE.replace(
+            "http = \"auto\" }",
+            "http = \"auto\", admin = \"auto\" }\nproxy.affinity = true",
+        ),
         _ => FILE.replace(
             "ports = { http = \"auto\" }\nhealth = { port = \"http\", http = \"/healthz\" }",
             "",
@@ -122,7 +125,7 @@ impl Templates {
                             ][usize::from(*state) % 5],
                             restarts: 0,
                             has_data: false,
-fails_probe: false,
+                            fails_probe: false,
                         }
                     };
 
@@ -444,6 +447,26 @@ fn large_release_is_split_among_gateways_by_zone() {
     let gateways = (0..40).map(|number| first_table(&routes, &format!("edge-{number}"), "nowhere"));
     let used: BTreeSet<TargetName> = gateways.flat_map(|table| names(&table, "a")).collect();
     assert!(used.len() > 740, "together the gateways use only {} of 750", used.len());
+}
+
+#[test]
+fn service_with_affinity_is_sent_whole_and_an_older_gateway_gets_no_settings() {
+    let (templates, mut routes) = large(300);
+    let mut tables = MemoryTables::new();
+    let mut recording = RecordingTables::new(&mut tables);
+    let mut release = templates.release.clone();
+    release.file = file(2);
+    recording.put(&release).unwrap();
+    let batch = AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() };
+    routes.update(&batch, &tables).unwrap();
+
+    let table = first_table(&routes, "edge-1", "a");
+    assert!(table.services().values().all(|route| route.proxy.affinity));
+    assert_eq!(names(&table, "a").len() + names(&table, "b").len(), 300);
+
+    let older = GatewayHello { version: 11, ..hello("a", &RouteTable::default()) };
+    let Step::Send(update) = GatewayRoutes::new(&older).next(&routes) else { panic!("no routes") };
+    assert!(update.services.values().all(|route| route.proxy.is_default()));
 }
 
 #[test]

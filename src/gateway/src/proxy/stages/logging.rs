@@ -19,6 +19,7 @@ pub fn finish(exchange: &mut Exchange<'_>, response: &ProxyResponse) {
     let Some(log) = &exchange.proxy.access_log else { return };
     let Some(mut line) = exchange.log_line.take() else { return };
 
+    line.request_id = exchange.request_id_text().to_owned();
     line.service = exchange.service.as_ref().map(|service| service.key.clone());
     if let Some(instance) = &exchange.instance {
         line.release = Some((*instance.release).clone());

@@ -1,12 +1,19 @@
 //! Turns the gateway's own answers into responses. Every refusal of a stage passes through here.
 
-use hyper::{StatusCode, header};
+use hyper::{Request, StatusCode, header};
 
 use crate::proxy::{
+    error_page,
     exchange::{Exchange, ProxyResponse},
     own_answer::OwnAnswer,
     problem::{problem, text},
 };
+
+/// Notes whether the client prefers HTML. Browsers name it first when they load a page.
+pub fn note_accepted<B>(exchange: &mut Exchange<'_>, request: &Request<B>) {
+    let accepted = request.headers().get(header::ACCEPT);
+    exchange.wants_html = accepted.is_some_and(|list| list.as_bytes().starts_with(b"text/html"));
+}
 
 /// Builds the response for `answer`, and counts it if it is a refusal.
 pub fn render(exchange: &mut Exchange<'_>, answer: OwnAnswer) -> ProxyResponse {
@@ -18,7 +25,12 @@ pub fn render(exchange: &mut Exchange<'_>, answer: OwnAnswer) -> ProxyResponse {
                 StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
             );
             exchange.proxy.meters.refused(status.as_u16());
-            problem(status, &detail)
+            if exchange.wants_html {
+                let title = status.canonical_reason().unwrap_or("Error");
+                error_page::html(status, title, &detail, exchange.request_id_text())
+            } else {
+                problem(status, &detail)
+            }
         }
         OwnAnswer::Redirect { location } => {
             let mut response = text(status, "text/plain", String::new());

@@ -1,8 +1,9 @@
 //! Recognizes testers, and gives new users the cookie that keeps them on one release.
 
-use hyper::Request;
+use hyper::{Request, StatusCode, header};
 
 use crate::{
+    protocol::{caching, media_type::MediaType},
     proxy::exchange::{Exchange, ProxyResponse},
     split::visitor::Visitor,
 };
@@ -15,7 +16,27 @@ pub fn identify<B>(exchange: &mut Exchange<'_>, request: &mut Request<B>) {
 
 /// Sets a new user's cookie, and keeps a tester's response out of caches.
 pub fn mark(exchange: &Exchange<'_>, response: &mut ProxyResponse) {
-    exchange.visitor.amend(response.headers_mut());
+    if exchange.visitor.asks_for_preview() {
+        caching::forbid_storing(response.headers_mut());
+    }
+
+    if let Some(cookie) = exchange.visitor.cookie_to_set()
+        && !is_for_everyone(exchange, response)
+    {
+        caching::make_private(response.headers_mut());
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+}
+
+/// Whether a shared cache is expected to store the response. With a cookie on it, the cache would
+/// either give all users the same id, or stop caching.
+fn is_for_everyone(exchange: &Exchange<'_>, response: &ProxyResponse) -> bool {
+    // A 304 does not name its media type.
+    let may_be_static = response.status() == StatusCode::NOT_MODIFIED && !exchange.wants_html;
+    may_be_static
+        || exchange.asset.is_some()
+        || caching::is_public(response.headers())
+        || MediaType::of(response.headers()).is_static()
 }
 
 #[cfg(test)]

@@ -178,7 +178,8 @@ fn draining_instance_gets_no_requests_and_keeps_its_load() {
     let handle = handle();
     let address: SocketAddr = "127.0.0.1:9".parse().unwrap();
     handle.apply(&table(1, vec![route("shop/prod/web", vec![instance(address, "a")])])).unwrap();
-    let pick = || handle.load().services().next().unwrap().pools.pick(Wanted::Old, &[], 1).cloned();
+    let choice = Choice { tried: &[], affinity: None, now_ms: 1 };
+    let pick = || handle.load().services().next().unwrap().pools.pick(Wanted::Old, choice).cloned();
     let guard = pick().unwrap().endpoint.begin();
     let mut draining = instance(address, "a");
     draining.state = InstanceState::Draining;

@@ -3,7 +3,7 @@
 use super::parse;
 use crate::{PipelineFile, ProxySettings};
 
-const SERVICE: &str = "[package]\ninclude = ['web']\n[service.web]\ncommand = ['web']\n";
+const SERVICE: &str = "[package]\nrun = 'true'\n[service.web]\ncommand = ['web']\n";
 
 fn file_with(keys: &str) -> String {
     format!("{SERVICE}ports = {{ http = 'auto' }}\nproxy = {{ {keys} }}")
