@@ -75,4 +75,5 @@ mod triggers;
 mod upgrade;
 mod upstream;
 mod vault;
+mod web_apps;
 mod workload;
