@@ -83,7 +83,7 @@ impl Store {
             "artifact push store store --file=store/swell.toml --commit={version:040x}"
         ));
         // Only a restored cluster asks whether to run a migration.
-self.ok("deploy store --env=production --timeout=4m --migration=run");
+        self.ok("deploy store --env=production --timeout=4m --migration=run");
     }
 
     #[track_caller]

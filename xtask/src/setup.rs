@@ -185,7 +185,11 @@ const FULL_TEST_NEEDS: &[Need] = &[
         why: "a database that a test's build starts",
         sign: Sign::File(&["/usr/lib/postgresql/*"], "bin"),
     },
-Need { package: "nginx", why: "a cache in front of the gateway in tests", sign: Sign::File(&["/usr/sbin"], "nginx") },
+    Need {
+        package: "nginx",
+        why: "a cache in front of the gateway in tests",
+        sign: Sign::File(&["/usr/sbin"], "nginx"),
+    },
     Need {
         package: "lighttpd",
         why: "a service that tests deploy",

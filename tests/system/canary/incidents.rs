@@ -1,7 +1,10 @@
 //! Tests what the person on call does around a canary, and what happens to its machines meanwhile.
 
 use super::shop::{GOOD, Shop, assert_all_get, instances, users};
-use crate::{harness::{Client, require_root}, traffic::ask};
+use crate::{
+    harness::{Client, require_root},
+    traffic::ask,
+};
 
 /// A bake that no test waits for.
 const LONG_BAKE: &str = "bake = '1h'";

@@ -163,7 +163,8 @@ proxy.affinity = true",
     );
     let ports = [dev.gateway, spare.address].map(|address| address.port().to_string());
     let assert_all_connect_to = |instances: u32| {
-        let printed = app.run("node", &["sockets.mjs", &instances.to_string(), &ports[0], &ports[1]]);
+        let printed =
+            app.run("node", &["sockets.mjs", &instances.to_string(), &ports[0], &ports[1]]);
         let result: Value = serde_json::from_str(&printed).unwrap();
         assert_eq!(result, json!({ "connected": 40, "instances": instances, "errors": [] }));
     };
@@ -179,6 +180,6 @@ proxy.affinity = true",
     assert_all_connect_to(2);
 
     let targets = dev.get("/v1/targets");
-    dev.ok(&["fleet", "drain", targets["items"][0]["name"].as_str().unwrap(), "--why", "a test"]);
+    dev.ok(&["fleet", "drain", targets["items"][0]["name"].as_str().unwrap(), "--yes"]);
     assert_all_connect_to(1);
 }

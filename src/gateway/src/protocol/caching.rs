@@ -59,16 +59,23 @@ pub fn has_directive(headers: &HeaderMap, wanted: &str) -> bool {
 
 /// Whether the response invites shared caches to store it.
 pub fn is_public(headers: &HeaderMap) -> bool {
-    if headers.keys().any(is_for_shared_caches) {
-        return true;
+    for field in fields_for_shared_caches(headers) {
+        if !forbid_sharing(&directives(headers, &field)) {
+            return true;
+        }
     }
 
     let all = directives(headers, &CACHE_CONTROL);
-    if all.iter().any(|one| one == "private" || one == "no-store") {
+    if forbid_sharing(&all) {
         return false;
     }
     all.iter().any(|one| one == "public" || matches!(lifetime(one), Some((_, 1..))))
         || seconds_until_expiry(headers) > 0
+}
+
+/// Whether the directives keep a response out of shared caches. nginx writes this as `0`.
+fn forbid_sharing(directives: &[String]) -> bool {
+    directives.iter().any(|one| matches!(one.as_str(), "private" | "no-store" | "0"))
 }
 
 /// Keeps the response out of shared caches. A browser may keep it as before.
@@ -150,7 +157,13 @@ mod tests {
             assert!(!is_public(&headers), "{lines}");
         }
 
-        for lines in ["", "cache-control: no-cache", "cache-control: private, max-age=60", PAST] {
+        for lines in [
+            "",
+            "cache-control: no-cache",
+            "surrogate-control: no-store",
+            "cache-control: private, max-age=60",
+            PAST,
+        ] {
             assert!(!is_public(&fields(lines)), "{lines}");
         }
     }
