@@ -28,6 +28,8 @@ pub fn service_health_view<T: ReadTables>(
         starting: health.starting,
         unknown: health.unknown,
         scaled: health.is_scaled,
+        changing_from: health.count_change.map(|change| change.from),
+        changing_to: health.count_change.map(|change| change.to),
         targets: target_set(tables, &health.targets, SAMPLE_NAMES_MAX)?,
         data: data.transpose()?,
         shortfall: shortfall.map(shortfall_why),

@@ -31,6 +31,11 @@ pub struct ServiceHealthView {
     pub unknown: u64,
     /// Whether a person has set `wanted`, in place of the number in the pipeline file.
     pub scaled: bool,
+    /// The old release's number of instances, while a rollout changes that number. `wanted` is then
+    /// the number for the waves so far.
+    pub changing_from: Option<u64>,
+    /// The new release's number of instances, while a rollout changes that number.
+    pub changing_to: Option<u64>,
     /// Targets that should run the service now.
     pub targets: TargetSet,
     /// Targets that hold the service's data. Not set for a service without data.

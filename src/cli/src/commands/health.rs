@@ -51,11 +51,15 @@ pub fn services(deployments: &[DeploymentView]) -> String {
     let mut rows = Vec::new();
     for deployment in deployments {
         for service in &deployment.health.services {
-            let scaled = if service.scaled { " (scaled)" } else { "" };
+            let note = match service.changing_from.zip(service.changing_to) {
+                Some((from, to)) => format!(" (going from {from} to {to})"),
+                None if service.scaled => " (scaled)".to_owned(),
+                None => String::new(),
+            };
             rows.push([
                 service.name.clone(),
                 deployment.environment.clone(),
-                format!("{} of {}{scaled}", service.serving, service.wanted),
+                format!("{} of {}{note}", service.serving, service.wanted),
                 or_dash(Some(names(&service.targets))),
                 or_dash(service.data.as_ref().map(names)),
             ]);

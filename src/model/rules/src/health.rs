@@ -24,7 +24,7 @@ use swell_values::{
 };
 
 use crate::{
-    placement::{AssignedInstances, AssignedService, Reported},
+    placement::{AssignedInstances, AssignedService, CountChange, Reported},
     routing::coverage::lacks_gateway,
 };
 
@@ -54,6 +54,8 @@ pub struct ServiceHealth {
     pub has_data: bool,
     /// Whether a person has set the number of instances.
     pub is_scaled: bool,
+    /// Set while a rollout changes the number of instances.
+    pub count_change: Option<CountChange>,
 }
 
 impl ServiceHealth {
@@ -152,6 +154,7 @@ impl DeploymentHealth {
             targets: service.running.targets(),
             has_data: service.has_data,
             is_scaled: service.scale.is_some(),
+            count_change: service.count_change,
             shortfall: service.shortfall,
         })
     }

@@ -19,6 +19,9 @@
         <td>
           <span class="nowrap">{number(service.serving)} of {number(service.wanted)}</span>
           {#if service.scaled}<span class="tag">scaled</span>{/if}
+          {#if service.changing_to != null}
+            <span class="tag">going from {service.changing_from} to {service.changing_to}</span>
+          {/if}
           {#if service.shortfall}<p class="muted small">{service.shortfall}</p>{/if}
         </td>
         <td>

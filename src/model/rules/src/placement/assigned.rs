@@ -38,6 +38,15 @@ pub struct AssignedService {
     pub has_data: bool,
     /// The number of instances that a person set.
     pub scale: Option<u32>,
+    pub count_change: Option<CountChange>,
+}
+
+/// The numbers of instances before and after a rollout. In between, each target runs its share of
+/// one or the other, so the total is neither.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CountChange {
+    pub from: u64,
+    pub to: u64,
 }
 
 impl AssignedService {
@@ -87,6 +96,11 @@ impl AssignedInstances {
         all.services.retain(|name, service| {
             !service.running.is_empty() || leading.iter().all(|of| of.contains_key(name))
         });
+        if let Some(rollout) = &rollout
+            && rollout.state.is_forward()
+        {
+            all.add_count_changes(tables, placement, rollout, members.len())?;
+        }
         let leaving = pool::leaving(tables, &deployment.environment)?;
         for service in all.services.values_mut() {
             service.placed = service.placed.outside(&leaving);
@@ -100,6 +114,28 @@ impl AssignedInstances {
             all.targets |= members - Restore::load(tables)?.unwrap_or_default().surveyed;
         }
         Ok(all)
+    }
+
+    fn add_count_changes<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        placement: &Placement,
+        rollout: &Rollout,
+        members: u64,
+    ) -> Result<(), TablesError> {
+        let Some(stable) = &rollout.stable else { return Ok(()) };
+        let old = services_of(tables, stable)?;
+        let new = services_of(tables, &rollout.release)?;
+
+        for (name, service) in &mut self.services {
+            let wanted = |settings: &Service| {
+                placement.entry(name, settings).map_or(members, |entry| entry.wanted)
+            };
+            let from = old.get(name).map_or(0, wanted);
+            let to = new.get(name).map_or(0, wanted);
+            service.count_change = (from != to).then_some(CountChange { from, to });
+        }
+        Ok(())
     }
 
     /// Adds what `keepers` run from before a restore. Only their reports say what that is.

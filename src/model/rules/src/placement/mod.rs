@@ -28,7 +28,7 @@ mod tests;
 pub(crate) mod update;
 
 pub use self::{
-    assigned::{AssignedInstances, AssignedService},
+    assigned::{AssignedInstances, AssignedService, CountChange},
     decide::due_actions,
     preview::{ReleaseChange, release_changes},
     restored::{DataConflict, data_conflicts, matches_reports},

@@ -3,13 +3,14 @@
 use crate::apply::effects;
 use roaring::RoaringBitmap;
 use swell_pipeline_file::PipelineFile;
-use swell_records::{rejection::{InvalidValue, Rejection}, 
+use swell_records::{
     fleet::{
         EnvironmentAction, EnvironmentEdit, FleetAction, Target, connected, observation::Progress,
     },
     health::HealthState,
     lifecycle::Consequence,
     placement::{Absence, DataMove, MovedData, PlacementAction, Shortfall},
+    rejection::{InvalidValue, Rejection},
     release::release_key,
     rollout::{Purpose, RolloutAction},
     tables::key,
@@ -430,41 +431,56 @@ fn previews_name_a_new_count_a_new_directory_and_forgotten_data() {
 
 #[test]
 fn drain_of_the_last_possible_canary_says_that_the_rollout_will_need_a_person() {
-let mut world = deployed(2, DATA);
-let canary = next_batch(&mut world, 2, &file(DATA)).min().unwrap();
-let announced = effects(&world.tables, &drain(canary, true).into(), &Principal::system("test"));
-assert!(matches!(announced.unwrap()[0], Consequence::RolloutStranded { .. }));
+    let mut world = deployed(2, DATA);
+    let canary = next_batch(&mut world, 2, &file(DATA)).min().unwrap();
+    let announced = effects(&world.tables, &drain(canary, true).into(), &Principal::system("test"));
+    assert!(matches!(announced.unwrap()[0], Consequence::RolloutStranded { .. }));
 }
 
 #[test]
 fn another_target_takes_over_from_a_drained_canary_and_is_judged_with_traffic() {
-for count in ["", "instances = 1"] {
-let settings = format!("{count}\nports.http = 'auto'\nhealth.http = '/'");
-let mut world = deployed(3, &settings);
-let canary = next_batch(&mut world, 2, &file(&settings)).min().unwrap();
-let id = world.deployment().rollout.unwrap();
-assert_eq!(world.drive(id), "checks");
-let replace = RolloutAction::ReplaceCanary { rollout: id };
-assert_eq!(world.refused(replace), "illegal_transition");
+    for count in ["", "instances = 1"] {
+        let settings = format!("{count}\nports.http = 'auto'\nhealth.http = '/'");
+        let mut world = deployed(3, &settings);
+        let canary = next_batch(&mut world, 2, &file(&settings)).min().unwrap();
+        let id = world.deployment().rollout.unwrap();
+        assert_eq!(world.drive(id), "checks");
+        let replace = RolloutAction::ReplaceCanary { rollout: id };
+        assert_eq!(world.refused(replace), "illegal_transition");
 
-let announced = effects(&world.tables, &drain(canary, false).into(), &Principal::system("test"));
-let strands = |one: &Consequence| matches!(one, Consequence::RolloutStranded { .. });
-assert!(!announced.unwrap().iter().any(strands));
-world.ok(drain(canary, false));
-settle(&mut world);
+        let announced =
+            effects(&world.tables, &drain(canary, false).into(), &Principal::system("test"));
+        let strands = |one: &Consequence| matches!(one, Consequence::RolloutStranded { .. });
+        assert!(!announced.unwrap().iter().any(strands));
+        world.ok(drain(canary, false));
+        settle(&mut world);
 
-assert_eq!(world.drive(id), "checks");
-assert_eq!((world.rollout(id).sets.changed & world.members()).len(), 1);
-assert!(world.deployment().split.unwrap().weight().0 > 0);
-while world.drive(id) == "checks" { world.pass_checks(id).unwrap(); }
-assert_eq!(world.drive(id), "deployed");
-}
+        assert_eq!(world.drive(id), "checks");
+        assert_eq!((world.rollout(id).sets.changed & world.members()).len(), 1);
+        assert!(world.deployment().split.unwrap().weight().0 > 0);
+        while world.drive(id) == "checks" {
+            world.pass_checks(id).unwrap();
+        }
+        assert_eq!(world.drive(id), "deployed");
+    }
 }
 
 #[test]
 fn move_must_say_which_of_several_instances_it_means() {
-let mut world = deployed(3, "data = ['db']\ninstances = 2");
-let free = (0..3).find(|target| !running(&world).contains(target)).unwrap();
-let refusal = world.try_apply(move_to(free, MovedData::Empty)).unwrap_err();
-assert_eq!(refusal, Rejection::InvalidValue(InvalidValue::SourceAmbiguous(name("web"))));
+    let mut world = deployed(3, "data = ['db']\ninstances = 2");
+    let free = (0..3).find(|target| !running(&world).contains(target)).unwrap();
+    let refusal = world.try_apply(move_to(free, MovedData::Empty)).unwrap_err();
+    assert_eq!(refusal, Rejection::InvalidValue(InvalidValue::SourceAmbiguous(name("web"))));
+}
+
+#[test]
+fn health_names_both_counts_while_a_rollout_changes_the_count() {
+    let mut world = deployed(3, "instances = 2");
+    next_batch(&mut world, 2, &file("instances = 8"));
+    let id = world.deployment().rollout.unwrap();
+    world.change_wave(id);
+    assert_eq!(web(&world).count_change, Some(CountChange { from: 2, to: 8 }));
+
+    world.complete(id);
+    assert_eq!(web(&world).count_change, None);
 }
