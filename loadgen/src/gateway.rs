@@ -59,6 +59,7 @@ pub async fn run(
         state_version,
         hash: RoutesHash::default(),
         saved: None,
+        frontend: None,
     };
 
     session.send(&GatewayToServer::Hello(hello)).await?;

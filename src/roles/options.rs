@@ -289,6 +289,9 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
         .iter()
         .try_for_each(|(host, service)| config.hosts.name(host, service))
         .map_err(anyhow::Error::msg)?;
+    for domain in &args.domains {
+        config.hosts.allow(domain).map_err(anyhow::Error::msg)?;
+    }
     config.hosts.environments.extend(args.environments);
     config.hosts.all_environments = args.all_envs;
     config.admin = args.admin.or(config.admin);

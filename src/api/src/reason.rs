@@ -382,6 +382,7 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
             compared.old,
             targets(old)
         ),
+        Evidence::Maintenance => judgment::MAINTENANCE.to_owned(),
         Evidence::GatewaysSilent { names, count } => judgment::silent_gateways(names, *count),
         Evidence::Http { path, requests, failed, success, last_failure } => judgment::http(
             path,

@@ -5,10 +5,10 @@ use clap::{Parser, Subcommand};
 use super::{
     commands::{
         act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy,
-        diff, env, events, flag, fleet, forge, git_credential, git_remote, history, hold, image,
-        init, instances, login, logs, pipeline, plan, preview, reconfigure, repo, restart,
-        rollback, run, secret, status, task, test_results, token, trigger, undeploy, upgrade,
-        validate, why,
+        diff, domain, env, events, flag, fleet, forge, git_credential, git_remote, history, hold,
+        image, init, instances, login, logs, maintenance, pipeline, plan, preview, reconfigure,
+        repo, restart, rollback, run, secret, status, task, test_results, token, trigger, undeploy,
+        upgrade, validate, why,
     },
     globals::Globals,
     help,
@@ -90,6 +90,9 @@ pub enum Command {
     /// Stops or resumes automatic deploys
     #[command(subcommand)]
     Hold(hold::HoldCommand),
+    /// Shows users a maintenance page in place of a pipeline
+    #[command(subcommand)]
+    Maintenance(maintenance::MaintenanceCommand),
 
     /// Shows what runs where, or one build, rollout, release or pipeline
     Status(status::StatusArgs),
@@ -133,6 +136,9 @@ pub enum Command {
     /// Manages feature flags
     #[command(subcommand)]
     Flag(flag::FlagCommand),
+    /// Manages the names under which users reach services
+    #[command(subcommand)]
+    Domain(domain::DomainCommand),
     /// Manages the certificates that gateways serve HTTPS with
     #[command(subcommand)]
     Cert(cert::CertCommand),

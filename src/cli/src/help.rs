@@ -17,7 +17,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Watch", &["status", "logs", "history", "diff", "events"]),
     ("Steer a rollout", &["preview", "approve", "promote", "pause", "resume"]),
     ("In an incident", &["why", "changes", "rollback", "abort", "hold", "override-freeze"]),
-    ("Environments", &["env", "fleet", "cert"]),
+    ("Environments", &["env", "fleet", "domain", "cert", "maintenance"]),
     ("Access", &["token", "secret", "whoami", "audit"]),
     ("Cluster", &["cluster", "backup", "upgrade"]),
     ("Roles", &["server", "runner", "agent", "gateway"]),

@@ -362,6 +362,10 @@ pub struct GatewayArgs {
     /// File to log each request to, as a line of JSON; - for standard output
     #[arg(long, value_name = "FILE")]
     pub access_log: Option<PathBuf>,
+    /// Serve the cluster's domains only at or below this name, or all of them for *; repeat it for
+    /// each name
+    #[arg(long = "domain", value_name = "NAME")]
+    pub domains: Vec<String>,
     /// Route from a host name, with an optional path, to a service, such as
     /// shop.example.com/api=shop/production/api; repeat it for each route
     #[arg(long = "host", value_name = "HOST=SERVICE", value_parser = key_value)]

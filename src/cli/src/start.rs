@@ -232,6 +232,8 @@ async fn execute(context: &Context, command: Command) -> Result<Exit> {
         Command::Trigger(command) => trigger::run(context, command).await,
         Command::Repo(command) => repo::run(context, command).await,
         Command::Artifact(command) => artifact::run(context, command).await,
+        Command::Domain(command) => crate::commands::domain::run(context, command).await,
+        Command::Maintenance(command) => crate::commands::maintenance::run(context, command).await,
         Command::Cert(command) => crate::commands::cert::run(context, command).await,
         Command::Image(command) => image::run(context, command).await,
         Command::Fleet(command) => fleet::run(context, command).await,

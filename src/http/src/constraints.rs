@@ -35,12 +35,15 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("certificates", "host") => {
             json!({ "pattern": r"^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$", "maxLength": 254 })
         }
+        ("domains", "domain" | "redirect") => pattern(".+"),
+        ("domains", "service") => pattern(&format!("{NAME}/{NAME}/{NAME}")),
         ("gateways", "gateway") => pattern("[^/]+"),
         ("artifacts", "prefix") => pattern("[0-9a-f]{0,63}"),
         ("events", "after") => pattern(&format!(r"{NUMBER}\.[0-9]{{1,9}}")),
         ("events", "subject") => pattern(&format!("{SUBJECT}(,{SUBJECT}){{0,31}}")),
         ("pipelines", "secret" | "flag")
         | ("environments", "window" | "from")
+        | ("domains", "base_of" | "eab_secret")
         | ("rollouts", "from")
         | ("rotations", "secret")
         | (

@@ -154,6 +154,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::Secret(_)
         | Rejection::Task(_)
         | Rejection::Placement(_)
+        | Rejection::Domain(_)
         | Rejection::Restore(_)
         | Rejection::Protection(_)
         | Rejection::Illegal { .. }

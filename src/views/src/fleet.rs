@@ -10,6 +10,7 @@ use swell_api::{
     traffic::{RecentTrafficView, SplitView, judgment::Compared},
 };
 use swell_records::{
+    domain::{Domain, Maintenance},
     fleet::{Environment, connected, members},
     rollout::{Deployment, PastRollout, Quarantined, default_goal},
     tables::{ReadTables, TablesError},
@@ -72,6 +73,7 @@ pub fn deployment_view<T: ReadTables>(
         why: swell_api::reason::rollback(&kept.reason, &Compared::with_new(&kept.release)),
         at: kept.at.0,
     };
+    let domains = Domain::leading_to(tables, &deployment.id())?;
 
     Ok(DeploymentView {
         health: health_view(tables, &deployment, connected)?,
@@ -83,6 +85,8 @@ pub fn deployment_view<T: ReadTables>(
             .as_ref()
             .map(|restart| restart_view(tables, restart))
             .transpose()?,
+        maintenance: Maintenance::of(tables, &deployment.id())?.map(Into::into),
+        kept_domains: domains.iter().filter(|domain| domain.is_kept()).count(),
         hold: deployment.hold.as_ref().map(Into::into),
         queued_secrets: deployment
             .rotation

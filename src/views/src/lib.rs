@@ -6,6 +6,7 @@ pub mod build_reason;
 pub mod condition;
 pub mod detachment;
 pub mod distribution;
+pub mod domain;
 pub mod fleet;
 pub mod health;
 pub mod map;

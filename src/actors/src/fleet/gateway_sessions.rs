@@ -282,6 +282,7 @@ impl Shared {
                 let cluster = routes.state_version().cluster;
                 let detached_changes = routes.detached_changes();
                 let are_changed = !routes.update(&batch, view)?.is_empty()
+                    || routes.sites_changed_at() == batch.index
                     || routes.detached_changes() != detached_changes
                     || routes.state_version().cluster != cluster;
                 Ok(Some((routes, are_changed)))

@@ -11,6 +11,7 @@ use swell_projections::routes::HeldRoutes;
 use swell_raft::Node;
 use swell_records::{
     cluster::Cluster,
+    domain::{DomainAction, Sites},
     restore::{Restore, RestoreAction, Sighting},
     rollout::Deployment,
     tables::{ReadTables as _, Scan, TablesError},
@@ -30,6 +31,9 @@ const HELD_ENTRIES_MAX: usize = 250_000;
 /// The most deployments in one command, and the most targets that it names for each.
 const SIGHTINGS_MAX: usize = 20;
 const SIGHTED_TARGETS_MAX: usize = 1000;
+
+/// The most domains in one command, and the most maintenance pages.
+const KEPT_SITES_MAX: usize = 200;
 
 /// Why a machine could not be surveyed. Its session ends, and it keeps what it has.
 #[derive(Debug, thiserror::Error)]
@@ -93,19 +97,25 @@ pub(crate) async fn gateway(
     }
 
     let fetched = timeout(SILENCE_MAX.as_duration(), fetch_routes(link)).await;
-    let mut held = fetched.map_err(|_| SurveyError::NoAnswer)??;
+    let (mut held, sites) = fetched.map_err(|_| SurveyError::NoAnswer)??;
     held.retain(|service, _| hello.serves.contains(service));
 
-    let index = if is_from_before { record_routes(node, hello, &held).await? } else { 0 };
+    if !is_from_before {
+        return Ok((held, 0));
+    }
+
+    record_sites(node, hello, sites).await?;
+    let index = record_routes(node, hello, &held).await?;
     Ok((held, index))
 }
 
 async fn fetch_routes(
     link: &mut Link<GatewayToServer, ServerToGateway>,
-) -> Result<HeldRoutes, SurveyError> {
+) -> Result<(HeldRoutes, Sites), SurveyError> {
     link.outgoing.send(ServerToGateway::RoutesWanted).await.map_err(|_| SurveyError::NoAnswer)?;
 
     let mut held = HeldRoutes::new();
+    let mut sites = Sites::default();
     let mut entries = 0;
     while let Some(message) = link.incoming.next().await {
         let GatewayToServer::Holds(frame) = message else { continue };
@@ -117,11 +127,39 @@ async fn fetch_routes(
         }
 
         held.extend(frame.services);
+        if let Some(shown) = frame.sites {
+            sites = Sites::clone(&shown);
+        }
         if !frame.more {
-            return Ok(held);
+            return Ok((held, sites));
         }
     }
     Err(SurveyError::NoAnswer)
+}
+
+async fn record_sites(
+    node: &Node,
+    hello: &GatewayHello,
+    mut sites: Sites,
+) -> Result<(), SurveyError> {
+    sites.limit_to(&hello.serves);
+    let mut domains = sites.domains.into_iter();
+    let mut maintenance = sites.maintenance.into_iter();
+
+    while domains.len() + maintenance.len() > 0 {
+        let action = DomainAction::Keep {
+            gateway: hello.name.clone(),
+            generation: hello.state_version.cluster,
+            index: hello.state_version.index,
+            sites: Sites {
+                domains: domains.by_ref().take(KEPT_SITES_MAX).collect(),
+                maintenance: maintenance.by_ref().take(KEPT_SITES_MAX).collect(),
+            },
+        };
+        let principal = Principal::new(Role::Gateway, hello.name.as_str());
+        node.propose(Proposal::new(action, principal)).await?;
+    }
+    Ok(())
 }
 
 async fn record_routes(

@@ -80,7 +80,7 @@ impl CertificateView {
     }
 }
 
-const ORDER_HINT: &str = "the host's DNS name must lead to port 80 of gateways that serve it and have `https`; to try again now, repeat `swell cert add`";
+const ORDER_HINT: &str = "the host's DNS name must lead to port 80 of gateways that serve it and have `https`; to try again now, repeat `swell domain add` or `swell cert add`";
 
 const AUTHORITY_HINT: &str = "the servers must reach the authority; if the system does not trust its HTTPS, pass --authority-ca FILE";
 
@@ -101,6 +101,24 @@ pub struct CertificateRequest {
     /// If given, only the gateways with these names get the certificate.
     #[serde(default)]
     pub gateways: BTreeSet<String>,
+    /// The https URL of an ACME directory. Default: that of Let's Encrypt.
+    pub authority: Option<String>,
+    /// PEM certificates with which the authority's https endpoint is verified. Default: the
+    /// system's trust store.
+    pub ca: Option<String>,
+    /// Email address for the authority's notices.
+    pub email: Option<String>,
+    /// The key id of an external account binding.
+    pub eab_key_id: Option<String>,
+    /// Name of the secret that holds the key of that binding, in base64url.
+    #[schema(value_type = Option<String>)]
+    pub eab_secret: Option<SecretName>,
+}
+
+/// An ACME authority, and the details with which the cluster registers there.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AuthorityRequest {
     /// The https URL of an ACME directory. Default: that of Let's Encrypt.
     pub authority: Option<String>,
     /// PEM certificates with which the authority's https endpoint is verified. Default: the

@@ -92,6 +92,12 @@ pub fn summary(event: &Event) -> String {
         EventKind::EnvironmentWindowRemoved => window("was removed"),
         EventKind::EnvironmentWindowOpened => window("began"),
         EventKind::EnvironmentWindowClosed => window("ended"),
+        EventKind::EnvironmentMaintenanceStarted => {
+            format!("Maintenance of {pipeline} in {name} began")
+        }
+        EventKind::EnvironmentMaintenanceEnded => {
+            format!("Maintenance of {pipeline} in {name} ended")
+        }
         EventKind::EnvironmentDeploysSuspended => {
             format!("Automatic deploys of {pipeline} to {name} were put on hold")
         }

@@ -38,6 +38,7 @@ use self::{
 use crate::{
     access::protection::{FreezeWindowView, ProtectionView, StatementView},
     open::Open,
+    traffic::domain::MaintenanceView,
     traffic::{RecentTrafficView, SplitView},
 };
 
@@ -113,6 +114,11 @@ pub struct DeploymentView {
     pub quarantined: Vec<QuarantinedView>,
     /// The hold on automatic deploys, if there is one. A rollback or an abort also sets a hold.
     pub hold: Option<StatementView>,
+    /// Set while users get the maintenance page.
+    pub maintenance: Option<MaintenanceView>,
+    /// Number of domains that gateways kept through a restore, and that nobody has added again.
+    #[serde(default)]
+    pub kept_domains: usize,
     /// Set after a restore, while the cluster leaves the deployment as its targets have it.
     pub detached: Option<DetachmentView>,
     /// Secrets whose new versions are rolled out once the open rollouts have ended.

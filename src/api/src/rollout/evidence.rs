@@ -34,6 +34,8 @@ pub enum EvidenceView {
     Fuse { gateway: String, service: String },
     /// Gateways sent no measurements.
     GatewaysSilent { names: Vec<String>, count: u64 },
+    /// Users got the maintenance page.
+    Maintenance,
     /// An HTTP gate sent requests of its own.
     Http { path: String, requests: u64, failed_requests: u64 },
     /// A Prometheus gate ran its query. `value` is the result for the new release, or null if the
@@ -71,6 +73,7 @@ Evidence::BothReleasesFail { service, old } => Self::BothReleasesFail { service:
             Evidence::Fuse(fuse) => {
                 Self::Fuse { gateway: fuse.gateway, service: fuse.service.to_string() }
             }
+            Evidence::Maintenance => Self::Maintenance,
             Evidence::GatewaysSilent { names, count } => Self::GatewaysSilent { names, count },
             Evidence::Http { path, requests, failed, .. } => {
                 Self::Http { path, requests, failed_requests: failed }

@@ -30,6 +30,7 @@ use crate::{
     fleet::{failure::FailedTargetView, health::HealthView, targets::TargetSet},
     open::Open,
     reason,
+    traffic::domain::AddressesView,
     traffic::{
         ArmView, GateKind, RolloutTrafficView, SplitView, StepView, TrafficEvidenceView,
         judgment::{self, Compared},
@@ -132,6 +133,8 @@ pub struct RolloutView {
     /// Whether automatic deploys are on hold, and this rollout does not end the hold.
     #[serde(default)]
     pub hold_stays: bool,
+    /// Where users reach the deployment now. Null in lists, and unless the rollout is deployed.
+    pub addresses: Option<AddressesView>,
     /// The runs of the rollout's tasks that the server still keeps, oldest first. Empty in lists.
     #[serde(default)]
     pub tasks: Vec<TaskView>,
@@ -391,6 +394,7 @@ impl RolloutView {
             freeze_override: rollout.clearance.freeze_override.as_ref().map(Into::into),
             bakes_skipped: rollout.clearance.bakes_skipped.as_ref().map(Into::into),
             hold_stays: false,
+            addresses: None,
             tasks: Vec::new(),
             why: reason::why(rollout),
             by: rollout.by.to_string(),

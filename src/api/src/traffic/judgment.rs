@@ -16,6 +16,9 @@ use swell_values::{
     units::{BasisPoints, Millis},
 };
 
+/// The evidence of a bake during maintenance.
+pub(crate) const MAINTENANCE: &str = "not judged, because users got the maintenance page";
+
 /// The two releases that a sentence compares.
 #[derive(Debug, Clone)]
 pub struct Compared<'a> {
@@ -257,6 +260,10 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
             "look for a common cause with {logs}, such as overload or a database that is down; \
              resume once both releases are healthy"
         ),
+        Evidence::Maintenance => format!(
+            "run `swell maintenance off {} -e {}` before you resume; `swell deploy --now` needs no users",
+            rollout.pipeline, rollout.environment
+        ),
         Evidence::GatewaysSilent { .. } => {
             "start or reconnect the gateway, or remove it with `swell gateway rm NAME`; after a minute away, a bake can pass without it"
                 .to_owned()
@@ -361,6 +368,10 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
         ));
     }
 
+    if bakes.iter().any(|evidence| matches!(evidence, Evidence::Maintenance)) {
+        parts.push(format!("{release} was {MAINTENANCE}"));
+    }
+
     let promoted = rollout.verdicts.iter().filter(|record| record.verdict == Verdict::Overridden);
     let mut promoted: Vec<String> = promoted
         .map(|record| format!("the {} of wave {}", record.gate.name(), record.wave + 1))
@@ -408,6 +419,7 @@ pub fn event_sentence(event: &Event) -> Option<String> {
             data(DataKey::Service),
             data(DataKey::Gateway)
         ),
+        (_, "maintenance") => MAINTENANCE.to_owned(),
         (_, "gateways-silent") => {
             format!("no measurements come from gateway {}", data(DataKey::Gateway))
         }

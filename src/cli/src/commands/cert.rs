@@ -12,7 +12,9 @@ use crate::{
     output::table,
 };
 use swell_api::{
-    access::certificate::{CertificateRequest, CertificateState, CertificateView, order_hint},
+    access::certificate::{
+        AuthorityRequest, CertificateRequest, CertificateState, CertificateView, order_hint,
+    },
     open::Open,
 };
 use swell_client::{Answer, Client, api};
@@ -48,6 +50,16 @@ pub struct AddArgs {
     /// host]
     #[arg(long = "gateway", value_name = "NAME")]
     gateways: Vec<String>,
+    #[command(flatten)]
+    authority: AuthorityArgs,
+    /// Do not wait until the certificate is issued
+    #[arg(long)]
+    detach: bool,
+}
+
+/// The authority that a certificate is ordered from.
+#[derive(Debug, clap::Args)]
+pub struct AuthorityArgs {
     /// Directory URL of the ACME authority [default: Let's Encrypt]
     #[arg(long, value_name = "URL")]
     authority: Option<String>,
@@ -64,9 +76,21 @@ pub struct AddArgs {
     /// Name of the secret that holds the EAB key
     #[arg(long, value_name = "NAME", requires = "eab_key_id")]
     eab_secret: Option<String>,
-    /// Do not wait until the certificate is issued
-    #[arg(long)]
-    detach: bool,
+}
+
+impl AuthorityArgs {
+    pub(super) fn request(self) -> Result<AuthorityRequest> {
+        let read = |path: &PathBuf| {
+            fs::read_to_string(path).map_err(|error| file_error("read", path, &error))
+        };
+        Ok(AuthorityRequest {
+            authority: self.authority,
+            ca: self.authority_ca.as_ref().map(read).transpose()?,
+            email: self.email,
+            eab_key_id: self.eab_key_id,
+            eab_secret: parse_optional(self.eab_secret)?,
+        })
+    }
 }
 
 /// Runs `swell cert`.
@@ -117,37 +141,40 @@ pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
 
 /// Returns the certificate once it is issued.
 async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<Answer<CertificateView>> {
-    let read =
-        |path: &PathBuf| fs::read_to_string(path).map_err(|error| file_error("read", path, &error));
+    let AuthorityRequest { authority, ca, email, eab_key_id, eab_secret } =
+        args.authority.request()?;
     let body = CertificateRequest {
         host: args.host.clone(),
         environment: parse(&args.environment)?,
         gateways: args.gateways.into_iter().collect(),
-        authority: args.authority,
-        ca: args.authority_ca.as_ref().map(read).transpose()?,
-        email: args.email,
-        eab_key_id: args.eab_key_id,
-        eab_secret: parse_optional(args.eab_secret)?,
+        authority,
+        ca,
+        email,
+        eab_key_id,
+        eab_secret,
     };
-    let mut answer = client.send(api::request_certificate(&body)).await?;
+    let answer = client.send(api::request_certificate(&body)).await?;
     context.output.progress(format!("ordering a certificate for {}", args.host));
+    if args.detach { Ok(answer) } else { issued(client, args.host.as_str()).await }
+}
+
+/// Waits until the order for `host` has ended.
+pub(super) async fn issued(client: &Client, host: &str) -> Result<Answer<CertificateView>> {
     for _ in 0..WAIT_MAX_S {
+        let answer = client.send(api::get_certificate(host)).await?;
         match &answer.view {
             CertificateView { failure: Some(why), .. } => {
                 return Err(Failure::new(Exit::Failed, "order_failed", human::printable(why))
                     .hint(order_hint(why)));
             }
-            CertificateView { state: Open::Known(CertificateState::Ordering), .. }
-                if !args.detach =>
-            {
+            CertificateView { state: Open::Known(CertificateState::Ordering), .. } => {
                 tokio::time::sleep(Duration::from_secs(1)).await
             }
-            CertificateView { state: Open::Unknown(state), .. } if !args.detach => {
+            CertificateView { state: Open::Unknown(state), .. } => {
                 return Err(unknown_state("the certificate", state));
             }
             _ => return Ok(answer),
         }
-        answer = client.send(api::get_certificate(args.host.as_str())).await?;
     }
     Err(Failure::new(Exit::Failed, "order_pending", "the order of the certificate is still queued")
         .hint("`swell cert ls` shows the result later"))

@@ -137,9 +137,33 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
     for lines in deployments.iter().filter_map(failed_first_deploy_lines) {
         out += &format!("\n{lines}");
     }
+    out.extend(deployments.iter().map(maintenance_lines));
+    out.extend(deployments.iter().map(kept_domains_lines));
     out.extend(deployments.iter().map(hold_lines));
     out.extend(deployments.iter().map(rotation_line));
     out
+}
+
+/// A paragraph about the maintenance page. Empty if it is off.
+fn maintenance_lines(deployment: &DeploymentView) -> String {
+    let DeploymentView { pipeline, environment, maintenance, .. } = deployment;
+    let Some(page) = maintenance else { return String::new() };
+    let by = human::attribution(&page.by, Some(&page.message));
+    let sentence = format!("{pipeline} is in maintenance in {environment}, {by}");
+    format!("\n{sentence}\n  end it: swell maintenance off {pipeline} -e {environment}\n")
+}
+
+/// A paragraph about the domains that only gateways remember. Empty if there are none.
+fn kept_domains_lines(deployment: &DeploymentView) -> String {
+    let DeploymentView { pipeline, environment, kept_domains, .. } = deployment;
+    if *kept_domains == 0 {
+        return String::new();
+    }
+    let domains = human::count(*kept_domains as u64, "domain");
+    let sentence = format!("The restored backup lacks {domains} of {pipeline} in {environment}");
+    format!(
+        "\n{sentence}\n  hint: add each again before its certificate expires: swell domain ls\n"
+    )
 }
 
 /// A paragraph about rotated secrets that are not rolled out yet. Empty if there are none.

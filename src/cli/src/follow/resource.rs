@@ -193,7 +193,7 @@ impl FollowedResource {
 
     /// The text that a command prints as its result: the sentence, and sometimes a second line.
     /// That line appears if a deploy was not fully judged, or if a rollback has moved the traffic
-    /// back before reverting its targets.
+    /// back before reverting its targets. A deploy ends with its addresses.
     pub fn result(&self) -> String {
         if self.awaits_approval()
             && let Some(waiting) = self.waiting()
@@ -209,7 +209,11 @@ impl FollowedResource {
             }
             _ => None,
         };
-        [self.sentence()].into_iter().chain(note).map(|line| line + "\n").collect()
+        let addresses = match self {
+            Self::Rollout(rollout) => address_lines(rollout),
+            Self::Build(_) => Vec::new(),
+        };
+        [self.sentence()].into_iter().chain(note).chain(addresses).map(|line| line + "\n").collect()
     }
 
     /// Whether this is a rollout in a bake, whose metrics change without an event.
@@ -222,6 +226,28 @@ impl FollowedResource {
         let id = self.id();
         format!("{id} continues. Follow it: swell status {id} --watch   Stop it: swell abort {id}")
     }
+}
+
+/// Says where users reach each service of a deployed rollout.
+fn address_lines(rollout: &RolloutView) -> Vec<String> {
+    let RolloutView { pipeline, environment, addresses, .. } = rollout;
+    let Some(addresses) = addresses else { return Vec::new() };
+
+    let mut lines = Vec::new();
+    for one in &addresses.services {
+        lines.extend(one.urls.first().map(|url| format!("{} is at {url}", one.service)));
+    }
+    if lines.is_empty()
+        && let Some(first) = addresses.services.first()
+    {
+        let command = format!("swell domain add DOMAIN {pipeline}/{environment}/{}", first.service);
+        lines.push(format!("no gateway serves a domain of {pipeline}; add one with `{command}`"));
+    }
+    if addresses.maintenance.is_some() {
+        let command = format!("swell maintenance off {pipeline} -e {environment}");
+        lines.insert(0, format!("users get the maintenance page until you run `{command}`"));
+    }
+    lines
 }
 
 fn build_sentence(build: &BuildView) -> String {

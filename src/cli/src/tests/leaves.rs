@@ -52,9 +52,16 @@ pub fn fine(seen: &Seen) -> Reply {
         (_, ["v1", "pipelines", _, "tasks"]) => json!({ "items": [], "schedules": [] }),
         (_, ["v1", "pipelines", _, "flags", ..]) => json!({ "items": [] }),
         (_, ["v1", "environments", _, "deployments", _, "hold"]) => json!({ "name": "production" }),
-        ("GET", ["v1", "certificates" | "conditions" | "gateways"]) => {
+        ("GET", ["v1", "certificates" | "conditions" | "domains" | "gateways"]) => {
             json!({ "items": [], "next": null })
         }
+        (_, ["v1", "environments", _, "deployments", _, "maintenance"]) => {
+            json!({ "services": [] })
+        }
+        (_, ["v1", "domains", ..]) => json!({
+            "domain": "shop.example.com", "leads_to": "shop/production/web",
+            "environment": "production", "gateways": [], "kept": false,
+        }),
         (_, ["v1", "certificates", ..]) => {
             json!({ "host": "shop.example.com", "environment": "production", "gateways": [], "authority": "", "state": "valid", "next_order_at": 1 })
         }
@@ -297,6 +304,11 @@ const RUNS: &[&[&str]] = &[
     &["image", "import", "@/built", "--name", "debian:13"],
     &["image", "pull", "registry.example/debian:13", "--arch", "arm64"],
     &["image", "ls"],
+    &["domain", "add", "shop.example.com", "shop/production/web"],
+    &["domain", "ls"],
+    &["domain", "rm", "shop.example.com"],
+    &["maintenance", "on", "shop", "-e", "production"],
+    &["maintenance", "off", "shop", "-e", "production"],
     &["cert", "add", "shop.example.com", "--env", "production"],
     &["cert", "ls"],
     &["cert", "rm", "shop.example.com"],

@@ -7,6 +7,7 @@
 mod access;
 mod builds;
 mod cluster;
+mod domains;
 mod environments;
 mod fleet;
 mod pipelines;
@@ -28,6 +29,9 @@ pub use cluster::{
     create_backup, export_seal_key, get_authority, get_backup_status, get_cluster, get_liveness,
     get_readiness, get_signing_key, list_cluster_servers, raise_feature_level,
     remove_cluster_server, rotate_authority, transfer_leadership,
+};
+pub use domains::{
+    add_domain, end_maintenance, get_domain, list_domains, remove_domain, start_maintenance,
 };
 pub use environments::{
     add_freeze_window, clear_quarantine, create_environment, edit_environment, freeze_environment,

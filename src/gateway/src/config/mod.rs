@@ -1,7 +1,6 @@
 //! The configuration of a gateway: its listeners, its servers, and its limits with the reasons for
 //! their values. The caller parses the command line and reads the file.
 
-pub mod hosts;
 pub mod trust;
 
 use std::{
@@ -13,7 +12,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use hosts::Hosts;
+use swell_records::domain::Hosts;
 use swell_session::Servers;
 use swell_values::{
     service::{ServedServices, ServiceKey},
@@ -24,7 +23,7 @@ use trust::{Network, Trust};
 /// File descriptors that are set aside for listeners, logs and idle connections to instances.
 const OTHER_FILES: u64 = 2048;
 
-/// Configuration of a gateway. Every field has a default, but by default nothing is served.
+/// Configuration of a gateway. Every field has a default.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GatewayConfig {
@@ -113,11 +112,11 @@ impl GatewayConfig {
     /// The services whose routes the gateway requests from the servers. They include every service
     /// that a request can reach.
     pub fn serves(&self) -> ServedServices {
-        if self.hosts.all_environments {
+        if self.routes_by_host() && self.hosts.takes_any_environment() {
             return ServedServices::All;
         }
         let pinned = self.listeners.iter().filter_map(|listener| listener.service.as_ref());
-        let services = pinned.chain(self.hosts.named.values().flat_map(|paths| paths.values()));
+        let services = pinned.chain(self.hosts.named.values());
         if self.hosts.environments.is_empty() {
             return ServedServices::Only(services.cloned().collect());
         }
@@ -134,6 +133,10 @@ impl GatewayConfig {
         }
     }
 
+    fn routes_by_host(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.service.is_none())
+    }
+
     /// Validates the rules that the types cannot express.
     ///
     /// # Errors
@@ -142,22 +145,10 @@ impl GatewayConfig {
         if self.listeners.is_empty() {
             return Err("there is no listener; add a [[listener]] with an address".into());
         }
-        let by_host = self.listeners.iter().find(|listener| listener.service.is_none());
-        match (by_host, self.hosts == Hosts::default()) {
-            (Some(Listener { address, .. }), true) => {
-                return Err(format!(
-                    "nothing would be served on {address}; name a host with --host shop.example.com=shop/production/web, or a \
-                     whole environment with --env production (`host` and `env` in the file)"
-                ));
-            }
-            (None, false) => {
-                return Err(
-                    "`service` takes every request, so `host` and `env` would have no effect; \
-                     remove either `service` or those settings"
-                        .into(),
-                );
-            }
-            _ => {}
+        if !self.routes_by_host() && self.hosts != Hosts::default() {
+            return Err("`service` takes every request, so `domain`, `host` and `env` would have \
+                        no effect; remove either `service` or those settings"
+                .into());
         }
 
         if !self.certificate_files.is_empty() && !self.listeners.iter().any(|listener| listener.tls)
@@ -384,11 +375,9 @@ mod tests {
     }
 
     #[test]
-    fn gateway_needs_something_to_serve_and_asks_for_those_routes() {
+    fn gateway_asks_for_the_routes_that_it_may_serve() {
         let mut config = GatewayConfig::default();
-        assert!(
-            config.check().unwrap_err().starts_with("nothing would be served on 127.0.0.1:7480")
-        );
+        assert_eq!(config.serves(), ServedServices::All, "a domain may lead to any service");
 
         let [shop, blog]: [ServiceKey; 2] =
             ["shop/prod/web", "blog/test/web"].map(|key| key.parse().unwrap());

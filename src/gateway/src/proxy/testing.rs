@@ -20,7 +20,7 @@ use super::{
 use crate::{
     GatewayConfig,
     capacity::{Capacity, slot::Slot},
-    config::{Limits, hosts::Hosts},
+    config::Limits,
     protocol::headers::{Host, Peer},
     routes::table::TableHandle,
     telemetry::measure::Meters,
@@ -30,6 +30,7 @@ use crate::{
         upstream::Upstream,
     },
 };
+use swell_records::domain::Hosts;
 
 /// A proxy without routes, and one plain connection to it.
 pub struct Fixture {

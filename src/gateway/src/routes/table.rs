@@ -16,18 +16,19 @@ use tokio::sync::watch;
 
 use swell_analysis::Weight;
 use swell_pipeline_file::{AssetGlobs, ProxySettings};
+use swell_records::domain::Hosts;
 use swell_values::{ids::ReleaseId, service::ServiceKey};
 use swell_wire::{
     desired::StateVersion,
     routing::{
-        table::{InstanceState, RouteTable, RoutesHash, ServiceRoute, host_candidates},
+        table::{InstanceState, RouteTable, RoutesHash, ServiceRoute},
         update::{RouteUpdate, UpdateError},
     },
 };
 
+use super::names::Names;
 use crate::{
     clock::now_ms,
-    config::hosts::Hosts,
     instances::{
         balance::{Candidate, Choice, Place},
         endpoint::{Endpoint, InFlight},
@@ -107,12 +108,7 @@ pub struct LiveTable {
     pub examples: Option<Vec<String>>,
     by_key: imbl::HashMap<ServiceKey, Arc<LiveService>>,
     trials: imbl::HashMap<ServiceKey, Arc<LiveTrial>>,
-    hosts: Arc<Hosts>,
-    /// The services that `hosts` serves under their prefix, by that prefix. Names may contain dots,
-    /// so several services can have the same prefix. The one with the shortest name sorts first and
-    /// is served. A pipeline file therefore cannot take over another's host through the name of a
-    /// service.
-    by_prefix: imbl::HashMap<String, Vec<ServiceKey>>,
+    pub names: Names,
 }
 
 impl LiveTable {
@@ -121,17 +117,10 @@ impl LiveTable {
         self.by_key.get(key)
     }
 
-    /// Looks up the service of a host (lower case, without port) and a path: by configured host
-    /// names first, then by [`ServiceKey::host_prefix`].
-    pub fn key_for(&self, host: &str, path: &str) -> Option<&ServiceKey> {
-        self.hosts
-            .service_of(host, path)
-            .or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)?.first()))
-    }
-
-    /// Whether any path of `host` leads to a service.
+    /// Whether any path of `host` is served.
     pub fn serves(&self, host: &str) -> bool {
-        self.hosts.named.contains_key(host) || self.key_for(host, "/").is_some()
+        self.names.sites_of(host).is_some()
+            || self.names.spelled_by(host).is_some_and(|key| self.by_key.contains_key(&key))
     }
 
     /// Returns all services, in no order.
@@ -146,21 +135,9 @@ impl LiveTable {
 
     /// Replaces or removes a service. Returns whether that added or removed a host.
     fn set(&mut self, key: &ServiceKey, service: Option<Arc<LiveService>>) -> bool {
-        let changes_hosts =
-            self.hosts.serves_prefix_of(key) && self.by_key.get(key).is_some() != service.is_some();
-        if changes_hosts {
-            let prefix = key.host_prefix();
-            let others =
-                self.by_prefix.get(&prefix).into_iter().flatten().filter(|other| *other != key);
-            let mut keys: Vec<ServiceKey> =
-                others.chain(service.is_some().then_some(key)).cloned().collect();
-            keys.sort_by_key(|key| (key.service.as_str().len(), key.pipeline.as_str().len()));
-            if keys.is_empty() {
-                self.by_prefix.remove(&prefix);
-            } else {
-                self.by_prefix.insert(prefix, keys);
-            }
-        }
+        let changes_hosts = self.names.settings.exposes(&key.environment)
+            && self.by_key.get(key).is_some() != service.is_some();
+        self.names.note_environment(&key.environment);
 
         match service.as_ref().and_then(|service| service.trial.clone()) {
             Some(trial) => self.trials.insert(key.clone(), trial),
@@ -213,7 +190,7 @@ impl TableHandle {
         let examples = examples(&hosts, &RouteTable::default());
         let live = ArcSwap::from_pointee(LiveTable {
             examples,
-            hosts: Arc::new(hosts),
+            names: Names::new(hosts),
             ..LiveTable::default()
         });
         let (state_version, _) = watch::channel(StateVersion::default());
@@ -230,7 +207,8 @@ impl TableHandle {
     /// When the update does not fit the current table. The table then stays unchanged.
     pub fn update(&self, update: RouteUpdate) -> Result<(), UpdateError> {
         let mut source = self.source();
-        let is_whole = update.from.is_none();
+        // Domains change rarely, and are saved with the whole table.
+        let is_whole = update.from.is_none() || update.sites.is_some();
         let changed = source.routes.update(update)?;
         let before = self.0.live.load_full();
         let mut live = LiveTable::clone(&before);
@@ -242,10 +220,11 @@ impl TableHandle {
             has_other_hosts |= live.set(key, service);
         }
 
+        live.names.set_sites(source.routes.sites());
         live.state_version = source.routes.state_version;
         live.hash = source.routes.hash();
         if has_other_hosts {
-            live.examples = examples(&live.hosts, &source.routes);
+            live.examples = examples(&live.names.settings, &source.routes);
         }
 
         let state_version = live.state_version;
@@ -285,7 +264,7 @@ impl TableHandle {
 
     /// Returns the changes since the last call of this method or of
     /// [`TableHandle::routes_to_save`]. Returns `None` if the whole table must be saved: before the
-    /// first call of `routes_to_save`, and after a snapshot was applied.
+    /// first call of `routes_to_save`, and after a snapshot or new sites were applied.
     pub fn changes_to_save(&self) -> Option<RouteUpdate> {
         let mut source = self.source();
         let Unsaved { since, services } = source.unsaved.take()?;
@@ -298,7 +277,15 @@ impl TableHandle {
         };
         let services = present.into_iter().filter_map(route).collect();
         let hash = source.routes.hash();
-        Some(RouteUpdate { from: Some(since), to, hash, services, removed, more: false })
+        Some(RouteUpdate {
+            from: Some(since),
+            to,
+            hash,
+            services,
+            removed,
+            sites: None,
+            more: false,
+        })
     }
 
     fn source(&self) -> MutexGuard<'_, Source> {
@@ -470,9 +457,9 @@ fn examples(hosts: &Hosts, routes: &RouteTable) -> Option<Vec<String>> {
     let prefixes = routes
         .services()
         .keys()
-        .filter(|key| hosts.serves_prefix_of(key))
+        .filter(|key| hosts.exposes(&key.environment))
         .map(ServiceKey::host_prefix);
-    let mut served = hosts.named.keys().cloned().chain(prefixes);
+    let mut served = hosts.named.keys().map(ToString::to_string).chain(prefixes);
     let mut examples: Vec<String> = served.by_ref().take(EXAMPLES_MAX).collect();
     examples.extend(served.next().map(|_| "…".to_owned()));
     hosts.all_environments.then_some(examples)

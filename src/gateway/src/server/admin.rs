@@ -118,7 +118,9 @@ fn without_secrets(table: &RouteTable) -> RouteTable {
         }
         (key.clone(), route)
     });
-    RouteTable::new(table.state_version, services)
+    let mut shown = RouteTable::new(table.state_version, services);
+    shown.set_sites(Arc::clone(table.sites()));
+    shown
 }
 
 fn add_budgets(out: &mut Scrape, capacity: &Capacity) {

@@ -35,6 +35,7 @@ use crate::{
     telemetry::{access_log::AccessLog, measure::Meters},
     transport::{upgrade::Tunnels, upstream::Upstream},
 };
+use swell_records::domain::Frontend;
 use swell_values::ids::GatewayId;
 use swell_wire::desired::StateVersion;
 
@@ -212,7 +213,22 @@ impl Gateway {
             zone: self.config.zone.clone(),
             addresses: self.addresses(),
             serves: self.config.serves(),
+            frontend: self.frontend(),
         }
+    }
+
+    fn frontend(&self) -> Option<Box<Frontend>> {
+        let first = |has_tls: bool| {
+            let mut by_host =
+                self.listeners.iter().filter(|bound| bound.entrance.service.is_none());
+            by_host.find(|bound| bound.entrance.tls.is_some() == has_tls).map(|bound| bound.address)
+        };
+        let http = first(false);
+        let https = first(true);
+
+        let mut hosts = self.config.hosts.clone();
+        hosts.named = hosts.named.into_iter().take(Frontend::NAMED_MAX).collect();
+        (http.is_some() || https.is_some()).then(|| Box::new(Frontend { http, https, hosts }))
     }
 
     /// Moves each listener into a task that accepts its connections until `shutdown`.

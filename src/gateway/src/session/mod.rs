@@ -13,6 +13,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::routes::table::TableHandle;
+use swell_records::domain::Frontend;
 use swell_session::{Client, Servers, SessionError, refusal_text};
 use swell_system::backoff::Backoff;
 use swell_values::{ids::GatewayId, service::ServedServices, units::Millis};
@@ -69,6 +70,7 @@ pub struct Identity {
     /// Where it listens for requests.
     pub addresses: Vec<SocketAddr>,
     pub serves: ServedServices,
+    pub frontend: Option<Box<Frontend>>,
 }
 
 impl Identity {
@@ -86,6 +88,7 @@ impl Identity {
             state_version: live.state_version,
             hash: live.hash,
             saved,
+            frontend: self.frontend.clone(),
         }
     }
 }

@@ -103,7 +103,7 @@ async fn request_is_routed_by_host() {
 async fn service_outside_the_configuration_is_neither_served_nor_named_whatever_servers_send() {
     let upstream = Upstream::named("reached").await;
     let mut config = config();
-    config.hosts = crate::config::hosts::Hosts {
+    config.hosts = swell_records::domain::Hosts {
         environments: ["prod".parse().unwrap()].into(),
         ..Default::default()
     };

@@ -29,7 +29,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{Gateway, GatewayConfig, Listener, TableHandle, config::hosts::Hosts};
+use crate::{Gateway, GatewayConfig, Listener, TableHandle};
+use swell_records::domain::Hosts;
 use swell_values::service::ServiceKey;
 use swell_wire::{
     desired::StateVersion,

@@ -15,7 +15,7 @@ use crate::{
     reads::page::{self, Page},
 };
 use swell_api::{
-    access::certificate::{CertificateRequest, CertificateView},
+    access::certificate::{AuthorityRequest, CertificateRequest, CertificateView},
     page::Listing,
 };
 use swell_records::{
@@ -94,6 +94,16 @@ pub async fn request(
         eab_secret,
     } = body;
 
+    let authority =
+        authority_of(AuthorityRequest { authority, ca, email, eab_key_id, eab_secret })?;
+    let settings = Box::new(CertificateSettings { environment, gateways, authority });
+    app.propose(caller, guards, CertificateAction::Request { host: host.clone(), settings })
+        .await?;
+    app.read_here(|view| shown(view, &host))
+}
+
+pub(super) fn authority_of(request: AuthorityRequest) -> Result<Authority, Problem> {
+    let AuthorityRequest { authority, ca, email, eab_key_id, eab_secret } = request;
     if eab_key_id.is_some() != eab_secret.is_some() {
         return Err(Problem::invalid(
             "an external account binding needs a key id and a secret",
@@ -102,11 +112,7 @@ pub async fn request(
     }
 
     let directory = authority.unwrap_or_else(|| LETS_ENCRYPT.to_owned());
-    let authority = Authority { directory, ca, email, binding: eab_key_id.zip(eab_secret) };
-    let settings = Box::new(CertificateSettings { environment, gateways, authority });
-    app.propose(caller, guards, CertificateAction::Request { host: host.clone(), settings })
-        .await?;
-    app.read_here(|view| shown(view, &host))
+    Ok(Authority { directory, ca, email, binding: eab_key_id.zip(eab_secret) })
 }
 
 /// Removes a certificate, so that gateways stop serving it. The certificate is not revoked.

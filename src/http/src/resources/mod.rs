@@ -18,6 +18,7 @@ pub mod conditions;
 pub mod dashboard;
 pub mod discovery;
 pub mod distribution;
+pub mod domains;
 pub mod environments;
 pub mod events;
 pub mod flags;

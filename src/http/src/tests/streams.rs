@@ -395,6 +395,7 @@ fn gateway_hello() -> GatewayHello {
         state_version: StateVersion::default(),
         hash: RoutesHash::default(),
         saved: None,
+        frontend: None,
     }
 }
 

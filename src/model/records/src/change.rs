@@ -8,6 +8,7 @@ use swell_values::ids::PipelineName;
 use crate::{
     build::{Build, Runner},
     cluster::Cluster,
+    domain::{Domain, Maintenance},
     event::Event,
     flag::FlagSet,
     fleet::{
@@ -53,6 +54,8 @@ pub enum Change {
     Gateway(Arc<RegisteredGateway>),
     TaskRun(Arc<TaskRun>),
     Flags(Arc<FlagSet>),
+    Domain(Arc<Domain>),
+    Maintenance(Arc<Maintenance>),
     /// The record under this key was removed.
     Removed(Table, Key),
 }
@@ -102,6 +105,8 @@ published! {
     RegisteredGateway => Change::Gateway,
     TaskRun => Change::TaskRun,
     FlagSet => Change::Flags,
+    Domain => Change::Domain,
+    Maintenance => Change::Maintenance,
     Trigger => |trigger: Arc<Trigger>| Change::Trigger(trigger.pipeline.clone()),
     PendingStatus => |status: Arc<PendingStatus>| Change::Trigger(status.pipeline.clone()),
 }

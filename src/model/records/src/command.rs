@@ -15,6 +15,7 @@ use crate::{
     certificate::CertificateAction,
     cluster::clock::MonotonicTime,
     condition::Condition,
+    domain::DomainAction,
     flag::FlagAction,
     fleet::{EnvironmentAction, FleetAction},
     identity::IdentityAction,
@@ -105,6 +106,7 @@ pub enum Action {
     Protection(ProtectionAction),
     Flag(FlagAction),
     Placement(PlacementAction),
+    Domain(DomainAction),
 }
 
 /// Actions on the cluster as a whole. The leader proposes them, unless a variant says otherwise.
@@ -200,5 +202,6 @@ into_action!(
     TaskAction => Task,
     ProtectionAction => Protection,
     PlacementAction => Placement,
+    DomainAction => Domain,
     FlagAction => Flag
 );

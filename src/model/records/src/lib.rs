@@ -16,6 +16,7 @@ pub mod change;
 pub mod cluster;
 pub mod command;
 pub mod condition;
+pub mod domain;
 pub mod event;
 pub mod failing_requests;
 pub mod flag;

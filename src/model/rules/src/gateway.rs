@@ -2,6 +2,7 @@
 //! listed until it returns or a person removes it.
 
 use swell_records::{
+    domain::GatewayFrontend,
     event::EventKind,
     fleet::RegisteredGateway,
     rejection::{Rejection, RuleError},
@@ -78,6 +79,7 @@ pub(crate) fn lock_out<T: Tables>(
     name: &str,
 ) -> Result<(), RuleError> {
     let ids: Vec<_> = named(context.tables, name)?.into_iter().map(|gateway| gateway.id).collect();
+    context.tables.delete::<GatewayFrontend>(&key(name))?;
     declare_lost(context, &ids).map(drop)
 }
 
@@ -95,6 +97,7 @@ pub(super) fn remove<T: Tables>(
     for gateway in gateways {
         context.tables.delete::<RegisteredGateway>(&gateway.key())?;
     }
+    context.tables.delete::<GatewayFrontend>(&key(name))?;
     context.event(subject.clone(), EventKind::GatewayRemoved);
     Ok(subject)
 }

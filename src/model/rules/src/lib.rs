@@ -26,6 +26,7 @@ pub mod condition;
 pub mod context;
 pub mod detachment;
 pub mod distribution;
+pub mod domain;
 pub mod failing_requests;
 pub mod flag;
 pub mod fleet;

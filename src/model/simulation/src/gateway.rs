@@ -92,6 +92,7 @@ pub fn difference(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
         hash: to.hash(),
         services: services.collect(),
         removed: before.keys().filter(|key| !after.contains_key(*key)).cloned().collect(),
+        sites: None,
         more: false,
     }
 }

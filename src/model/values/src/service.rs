@@ -4,7 +4,9 @@ use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::ids::{EnvironmentName, IdError, PipelineName, ServiceName};
+use crate::ids::{
+    DeploymentId, EnvironmentName, IdError, NAME_BYTES_MAX, PipelineName, ServiceName,
+};
 
 /// A service of a pipeline in an environment, to which gateways route. Written
 /// `shop/production/web`.
@@ -21,6 +23,46 @@ impl ServiceKey {
     pub fn host_prefix(&self) -> String {
         format!("{}.{}.{}", self.service, self.pipeline, self.environment)
     }
+
+    /// The pipeline and the environment.
+    pub fn deployment(&self) -> DeploymentId {
+        DeploymentId::new(&self.pipeline, &self.environment)
+    }
+
+    /// Reads `SERVICE.PIPELINE`. The service is always one label, so that there is one reading.
+    pub fn of_labels(labels: &str, environment: &EnvironmentName) -> Option<Self> {
+        let (service, pipeline) = labels.split_once('.')?;
+        Some(Self {
+            pipeline: pipeline.parse().ok()?,
+            environment: environment.clone(),
+            service: service.parse().ok()?,
+        })
+    }
+
+    /// Reads a host that begins with a [`Self::host_prefix`]. The pipeline ends at the first name
+    /// of an environment. The result does not depend on what is deployed, so no pipeline can take
+    /// a host through the dots in its name.
+    pub fn of_host(host: &str, environments: &BTreeSet<String>) -> Option<Self> {
+        let (service, rest) = host.split_once('.')?;
+        for pipeline in leading_names(rest) {
+            let after = rest.get(pipeline.len() + 1..)?;
+            let longest = leading_names(after).filter(|name| environments.contains(*name)).last();
+            if let Some(environment) = longest {
+                return Some(Self {
+                    pipeline: pipeline.parse().ok()?,
+                    environment: environment.parse().ok()?,
+                    service: service.parse().ok()?,
+                });
+            }
+        }
+        None
+    }
+}
+
+/// The first label of `host`, then its first two, and so on while they are short enough for a name.
+fn leading_names(host: &str) -> impl Iterator<Item = &str> {
+    let ends = host.match_indices('.').map(|(dot, _)| dot).chain([host.len()]);
+    ends.take_while(|end| *end <= NAME_BYTES_MAX).map(|end| &host[..end])
 }
 
 impl FromStr for ServiceKey {
@@ -73,6 +115,25 @@ pub enum ServedServices {
 }
 
 impl ServedServices {
+    /// Whether every service of `environment` is included.
+    pub fn covers(&self, environment: &EnvironmentName) -> bool {
+        match self {
+            ServedServices::All => true,
+            ServedServices::Environments(environments) => environments.contains(environment),
+            ServedServices::Only(_) => false,
+        }
+    }
+
+    /// Whether any service of `deployment` is included.
+    pub fn touches(&self, deployment: &DeploymentId) -> bool {
+        match self {
+            ServedServices::Only(services) => {
+                services.iter().any(|service| service.deployment() == *deployment)
+            }
+            _ => self.covers(&deployment.environment),
+        }
+    }
+
     /// Whether requests for `service` may come to the gateway.
     pub fn contains(&self, service: &ServiceKey) -> bool {
         match self {

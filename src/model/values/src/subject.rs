@@ -31,6 +31,8 @@ pub enum Subject {
     Image(String),
     /// The certificate of a host name.
     Certificate(String),
+    /// A domain, by its name.
+    Domain(String),
     Release(ReleaseId),
     Environment(EnvironmentName),
     Target(TargetName),
@@ -58,6 +60,7 @@ impl fmt::Display for Subject {
             Subject::Build(id) => write!(f, "build/{id}"),
             Subject::Artifact(digest) => write!(f, "artifact/{digest}"),
             Subject::Certificate(host) => write!(f, "certificate/{host}"),
+            Subject::Domain(name) => write!(f, "domain/{name}"),
             Subject::Image(name) => write!(f, "image/{name}"),
             Subject::Release(id) => write!(f, "release/{id}"),
             Subject::Environment(name) => write!(f, "environment/{name}"),
@@ -102,6 +105,7 @@ fn parse(text: &str) -> Option<Subject> {
         ("build", id) => Subject::Build(id.parse().ok()?),
         ("artifact", digest) => Subject::Artifact(digest.parse().ok()?),
         ("certificate", host) => Subject::Certificate(host.to_owned()),
+        ("domain", name) => Subject::Domain(name.to_owned()),
         ("image", name) => Subject::Image(name.to_owned()),
         ("release", id) => Subject::Release(id.parse().ok()?),
         ("environment", name) => Subject::Environment(name.parse().ok()?),

@@ -9,7 +9,7 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use swell_records::rollout::Split;
+use swell_records::{domain::Sites, rollout::Split};
 use swell_values::{
     digest::Digest,
     service::{ServedServices, ServiceKey},
@@ -61,6 +61,7 @@ pub enum Step {
 /// State of one gateway's routes.
 #[derive(Debug)]
 pub struct GatewayRoutes {
+    name: String,
     serves: ServedServices,
     subset: Subset,
     knows_proxy_settings: bool,
@@ -72,6 +73,8 @@ pub struct GatewayRoutes {
     /// Hashes of the services that the gateway will have once it has applied all updates sent so
     /// far.
     services: BTreeMap<ServiceKey, ServiceHash>,
+    /// Hash of the domains and maintenance pages that it will then have.
+    sites: ServiceHash,
     hash: RoutesHash,
     /// State version of that table.
     sent: StateVersion,
@@ -89,12 +92,14 @@ impl GatewayRoutes {
     /// A gateway whose session begins with `hello`.
     pub fn new(hello: &GatewayHello) -> Self {
         Self {
+            name: hello.name.clone(),
             serves: hello.serves.clone(),
             subset: Subset::new(hello),
             knows_proxy_settings: hello.version >= PROXY_SETTINGS_SINCE,
             inherited: HeldRoutes::new(),
             claimed: Some((hello.state_version, hello.hash)),
             services: BTreeMap::new(),
+            sites: ServiceHash::of_sites(&Sites::default()),
             hash: RoutesHash::default(),
             sent: hello.state_version,
             is_acknowledged: true,
@@ -224,6 +229,9 @@ impl GatewayRoutes {
         let mut services = BTreeMap::new();
         self.services = BTreeMap::new();
         self.hash = RoutesHash::default();
+        self.sites = ServiceHash::of_sites(&Sites::default());
+        let sites = self.changed_sites(routes);
+
         let keys: BTreeSet<&ServiceKey> = routes.services().chain(self.inherited.keys()).collect();
         for key in keys.into_iter().filter(|key| self.serves.contains(key)) {
             let Some(route) = self.route(routes, key) else { continue };
@@ -249,6 +257,7 @@ impl GatewayRoutes {
             hash: self.hash,
             services,
             removed: BTreeSet::new(),
+            sites,
             more: false,
         })
     }
@@ -263,12 +272,15 @@ impl GatewayRoutes {
             changed.map_or_else(known, |changed| changed.into_iter().cloned().collect());
 
         changed.extend(self.inherited.keys().cloned());
+        let are_sites_current = is_same_log && routes.sites_changed_at() <= self.compared.index;
+        let sites = if are_sites_current { None } else { self.changed_sites(routes) };
         let mut update = RouteUpdate {
             from: Some(self.sent),
             to: now,
             hash: self.hash,
             services: BTreeMap::new(),
             removed: BTreeSet::new(),
+            sites,
             more: false,
         };
         for key in changed.into_iter().filter(|key| self.serves.contains(key)) {
@@ -292,11 +304,21 @@ impl GatewayRoutes {
             self.services.insert(key.clone(), hash);
             update.services.insert(key, Arc::new(route));
         }
-        let is_unchanged = update.services.is_empty() && update.removed.is_empty();
+        let is_unchanged =
+            update.services.is_empty() && update.removed.is_empty() && update.sites.is_none();
         if is_unchanged && now.cluster == self.sent.cluster {
             return Step::Wait;
         }
         self.send(RouteUpdate { hash: self.hash, ..update })
+    }
+
+    /// Returns the gateway's sites if they have changed, and counts them as sent.
+    fn changed_sites(&mut self, routes: &Routes) -> Option<Arc<Sites>> {
+        let sites = routes.sites.of_gateway(&self.name, &self.serves);
+        let before = std::mem::replace(&mut self.sites, ServiceHash::of_sites(&sites));
+        self.hash.remove(before);
+        self.hash.add(self.sites);
+        (before != self.sites).then(|| Arc::new(sites))
     }
 
     fn send(&mut self, update: RouteUpdate) -> Step {

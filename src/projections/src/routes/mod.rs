@@ -7,6 +7,7 @@ mod gateway;
 mod inherited;
 mod instances;
 mod projection;
+mod sites;
 
 pub use gateway::{GatewayRoutes, Step};
 pub use inherited::HeldRoutes;

@@ -27,6 +27,7 @@ use swell_wire::{
 use super::{
     changes::RecentChanges,
     instances::{DeploymentInstances, Observed},
+    sites::AllSites,
 };
 
 mod updates;
@@ -56,6 +57,7 @@ pub struct Routes {
     numbers: BTreeMap<TargetName, u32>,
     /// Grows with every change to a detached deployment or to its reports.
     detached_changes: u64,
+    pub(super) sites: AllSites,
 }
 
 /// What the reports say about an instance that a gateway had before a restore.
@@ -267,6 +269,11 @@ impl Routes {
             Some((service.clone(), Arc::new(self.route(service, |_, _| {})?)))
         };
         RouteTable::new(self.state_version, self.services().filter_map(route))
+    }
+
+    /// The log index after which no domain or maintenance page has changed.
+    pub fn sites_changed_at(&self) -> u64 {
+        self.sites.changed_at
     }
 
     /// Changes whenever the routes that gateways kept through a restore may have to change.

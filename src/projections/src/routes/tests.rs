@@ -320,6 +320,7 @@ fn hello(zone: &str, table: &RouteTable) -> GatewayHello {
         state_version: table.state_version,
         hash: table.hash(),
         saved: None,
+        frontend: None,
     }
 }
 

@@ -22,6 +22,10 @@ use swell_records::{
     cluster::{Cluster, actor_failure::ActorFailure},
     command::{ClusterAction, Command},
     condition::{Condition, ConditionKind, RecordedCondition},
+    domain::{
+        CertificateChoice, Domain, DomainAction, DomainTarget, Frontend, GatewayFrontend,
+        Maintenance, NewDomain, Site,
+    },
     flag::{FlagAction, FlagEdit, FlagSet},
     fleet::{
         Environment, EnvironmentMembers, LostTargets, ObservedTargets, PortLeases, Presence,
@@ -113,6 +117,9 @@ macro_rules! of_table {
             Table::Artifacts => $function::<Artifact>($argument),
             Table::Images => $function::<StoredImage>($argument),
             Table::HostCertificates => $function::<HostCertificate>($argument),
+            Table::Domains => $function::<Domain>($argument),
+            Table::Maintenance => $function::<Maintenance>($argument),
+            Table::GatewayFrontends => $function::<GatewayFrontend>($argument),
             Table::ImagesByName => $function::<ImageByName>($argument),
             Table::Releases => $function::<Release>($argument),
             Table::Environments => $function::<Environment>($argument),
@@ -390,6 +397,18 @@ fn print_golden() {
         edit,
         why: None,
     });
+
+    let site = Site {
+        name: name("shop.test"),
+        target: DomainTarget::Service(name("shop/production/web")),
+    };
+    let new =
+        NewDomain { site, replaces: false, shares: false, certificate: CertificateChoice::Never };
+    world.ok(DomainAction::Add(Box::new(new)));
+    world.ok(DomainAction::StartMaintenance { deployment: name("shop/production"), message: None });
+    let frontend =
+        Frontend { http: "0.0.0.0:80".parse().ok(), https: None, hosts: Default::default() };
+    world.put(&GatewayFrontend { gateway: "edge".into(), serves: ServedServices::All, frontend });
 
     let plain = world.clone();
     optional_fields::fill(&mut world);

@@ -75,6 +75,9 @@ pub fn full_rollout<T: ReadTables>(
 ) -> Result<RolloutView, TablesError> {
     let mut view = RolloutView::brief(rollout, wait);
     view.health = health_after(tables, rollout)?;
+    if rollout.state == RolloutState::Deployed {
+        view.addresses = Some(crate::domain::addresses_view(tables, &rollout.deployment_id())?);
+    }
     view.replaced_secrets = crate::secret::replaced_secrets(tables, rollout)?;
     let deployment: Option<Deployment> =
         tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;

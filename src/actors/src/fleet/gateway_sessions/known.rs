@@ -5,6 +5,7 @@ use crate::fleet::{disconnect_reason::DisconnectReason, machine_versions};
 use swell_raft::{Node, View};
 use swell_records::{
     cluster::Cluster,
+    domain::{DomainAction, GatewayFrontend},
     fleet::{FleetAction, RegisteredGateway, outdated::Machine},
     tables::{ReadTables as _, Scan, TablesError, key},
 };
@@ -33,9 +34,37 @@ pub async fn admit(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectR
         register(node, hello).await?
     };
 
+    let recorded: Option<GatewayFrontend> = view.get(&key(hello.name.as_str())).map_err(failed)?;
+    record_frontend(node, hello, recorded).await?;
+
     let machine = Machine::Gateway(hello.gateway.clone());
     machine_versions::record(node, machine, hello.version).await.map_err(failed)?;
     Ok(index)
+}
+
+/// Records what the gateway is set to serve, unless that is `recorded` already.
+async fn record_frontend(
+    node: &Node,
+    hello: &GatewayHello,
+    recorded: Option<GatewayFrontend>,
+) -> Result<(), DisconnectReason> {
+    let is_recorded = match recorded {
+        Some(known) => {
+            known.serves == hello.serves && hello.frontend.as_deref() == Some(&known.frontend)
+        }
+        None => hello.frontend.is_none(),
+    };
+    if is_recorded {
+        return Ok(());
+    }
+
+    let action = DomainAction::RecordFrontend {
+        gateway: hello.name.clone(),
+        serves: hello.serves.clone(),
+        frontend: hello.frontend.clone(),
+    };
+    let principal = Principal::new(Role::Gateway, hello.name.as_str());
+    node.propose(Proposal::new(action, principal)).await.map(drop).map_err(failed)
 }
 
 /// Whether the gateway of `hello` is registered in state with the services that it now serves.

@@ -64,6 +64,7 @@ fn hello(state_version: StateVersion, hash: RoutesHash) -> GatewayHello {
         state_version,
         hash,
         saved: None,
+        frontend: None,
     }
 }
 

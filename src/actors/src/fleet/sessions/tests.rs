@@ -113,6 +113,7 @@ impl Server {
             state_version: StateVersion::default(),
             hash,
             saved: None,
+            frontend: None,
         };
         let newest = self.connect_gateway(hello.clone()).routes().await;
         GatewayHello { state_version: StateVersion { index: 1, ..newest }, ..hello }

@@ -1,14 +1,19 @@
-//! Finds the service that a request is for.
+//! Finds the service that a request is for. Redirects and maintenance pages are answered here,
+//! before anything counts the request for a release.
 
 use std::sync::Arc;
 
-use hyper::{Request, StatusCode};
+use hyper::{Request, StatusCode, http::uri::Authority};
 
 use crate::{
-    protocol::headers::{Host, Peer},
+    protocol::headers::{self, Host, Peer},
     proxy::{exchange::Exchange, own_answer::OwnAnswer},
-    routes::table::{LiveService, LiveTable},
+    routes::{
+        names::Destination,
+        table::{LiveService, LiveTable},
+    },
 };
+use swell_records::domain::DomainName;
 use swell_wire::desired::StateVersion;
 
 /// Returns the listener's pinned service, or else the service of the request's host and path.
@@ -20,7 +25,22 @@ pub fn find_service<B>(
     let inbound = exchange.inbound;
     let table = exchange.proxy.table.load();
     let path = request.uri().path();
-    let wanted = inbound.pinned.as_deref().or_else(|| table.key_for(&host?.name, path));
+    let destination = match inbound.pinned.as_deref() {
+        Some(pinned) => Some(Destination::Named(pinned)),
+        None => host.and_then(|host| table.names.find(&host.name, path)),
+    };
+    let wanted = match &destination {
+        Some(Destination::Named(key)) => Some(*key),
+        Some(Destination::Spelled(key)) => Some(key),
+        Some(Destination::Redirect { from, to }) => {
+            return Err(redirect(&inbound.peer, request, host, from, to));
+        }
+        None => None,
+    };
+
+    if let Some(message) = wanted.and_then(|key| table.names.maintenance_of(key)) {
+        return Err(OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, message.clone()));
+    }
     if let Some(service) = wanted.and_then(|key| table.service(key)) {
         return Ok(Arc::clone(service));
     }
@@ -30,13 +50,37 @@ pub fn find_service<B>(
             "the gateway has no routes yet and is waiting for a server; try again in a second";
         return Err(OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail));
     }
-    if let Some(key) = wanted {
+    if let Some(Destination::Named(key)) = destination {
         let detail = format!("the service {key} is not deployed; deploy it");
         return Err(OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail));
     }
 
     let name = host.map_or("", |host| host.name.as_str());
     Err(OwnAnswer::refusal(StatusCode::NOT_FOUND, unknown_host(name, &table, &inbound.peer)))
+}
+
+/// Redirects from one domain to another. The scheme, port, query and rest of the path stay.
+fn redirect<B>(
+    peer: &Peer,
+    request: &Request<B>,
+    host: Option<&Host>,
+    from: &DomainName,
+    to: &DomainName,
+) -> OwnAnswer {
+    // Any client may ask to be sent to HTTPS, so the header needs no trust.
+    let is_secure = peer.is_secure || headers::is_forwarded_https(request.headers());
+    let scheme = if is_secure { "https" } else { "http" };
+    let port = host.and_then(|host| Authority::try_from(host.header.as_bytes()).ok()?.port_u16());
+    let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+
+    let rest = request.uri().path().strip_prefix(from.path()).filter(|rest| rest.starts_with('/'));
+    let rest = rest.unwrap_or(if to.path().is_empty() { "/" } else { "" });
+    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+
+    match format!("{scheme}://{}{port}{}{rest}{query}", to.host(), to.path()).try_into() {
+        Ok(location) => OwnAnswer::Redirect { location },
+        Err(_) => OwnAnswer::refusal(StatusCode::BAD_REQUEST, "the request has an invalid path"),
+    }
 }
 
 /// The error text for an unknown host. It does not reveal whether the cluster has such a service.
@@ -73,6 +117,21 @@ mod tests {
 
         fixture.proxy.table.apply(&support::to(1, &[])).unwrap();
         assert_eq!(find(&fixture, support::HOST).unwrap().key.to_string(), support::SERVICE);
+    }
+
+    #[test]
+    fn redirect_replaces_the_domain_and_never_leaves_its_destination() {
+        let fixture = Fixture::local();
+        let host = fixture.host("old.test:81");
+        let from = "old.test/shop".parse().unwrap();
+        let to = "new.test".parse().unwrap();
+        for (path, url) in [
+            ("/shop?a", "http://new.test:81/?a"),
+            ("/shop//evil.test/@b", "http://new.test:81//evil.test/@b"),
+        ] {
+            let answer = redirect(&fixture.inbound.peer, &get(path, &[]), Some(&host), &from, &to);
+            assert_eq!(answer, OwnAnswer::Redirect { location: url.parse().unwrap() });
+        }
     }
 
     #[test]

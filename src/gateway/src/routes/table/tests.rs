@@ -90,7 +90,7 @@ fn request_that_found_its_service_before_an_update_is_routed_by_the_update() {
 }
 
 #[test]
-fn host_leads_to_its_service() {
+fn only_named_hosts_and_those_of_deployed_services_are_served() {
     let mut hosts = Hosts { all_environments: true, ..Hosts::default() };
     hosts.name("Blog.Example", "blog/prod/web").unwrap();
     let handle = TableHandle::new(Place::default(), hosts, Arc::default());
@@ -99,40 +99,11 @@ fn host_leads_to_its_service() {
         .unwrap();
 
     let live = handle.load();
-    let found = |host: &str| live.key_for(host, "/").map(ServiceKey::to_string);
-    assert_eq!(found("blog.example").as_deref(), Some("blog/prod/web"));
-    assert_eq!(found("web.shop.prod").as_deref(), Some("shop/prod/web"));
-    assert_eq!(found("web.shop.prod.lan.example").as_deref(), Some("shop/prod/web"));
-    assert_eq!(found("xweb.shop.prod"), None);
-    assert_eq!(found("www.blog.example"), None);
-    assert_eq!(found("shop.prod"), None);
-}
-
-#[test]
-fn dots_in_the_name_of_a_service_take_no_host_from_another() {
-    let owner = "v2.shop/prod/api";
-    let other = "shop/prod/api.v2";
-    for tables in [[&[owner][..], &[owner, other], &[owner]], [&[other], &[other, owner], &[owner]]]
-    {
-        let handle = TableHandle::new(
-            Place::default(),
-            Hosts { all_environments: true, ..Hosts::default() },
-            Arc::default(),
-        );
-        for (index, services) in (1..).zip(tables) {
-            handle
-                .apply(&table(
-                    index,
-                    services.iter().map(|service| route(service, vec![])).collect(),
-                ))
-                .unwrap();
-            let found = handle.load().key_for("api.v2.shop.prod", "/").map(ServiceKey::to_string);
-            assert_eq!(
-                found.as_deref(),
-                Some(if services.contains(&owner) { owner } else { other }),
-                "{services:?}"
-            );
-        }
+    for host in ["blog.example", "web.shop.prod", "web.shop.prod.lan.example"] {
+        assert!(live.serves(host), "{host}");
+    }
+    for host in ["xweb.shop.prod", "www.blog.example", "shop.prod"] {
+        assert!(!live.serves(host), "{host}");
     }
 }
 

@@ -219,6 +219,10 @@ names! {
     CertificateOrderFailed => "certificate.order-failed",
     /// An HTTPS certificate was removed.
     CertificateRemoved => "certificate.removed",
+    /// A domain was added, or moved to another target.
+    DomainAdded => "domain.added",
+    /// A domain was removed.
+    DomainRemoved => "domain.removed",
     /// A release was created and can be deployed.
     ReleaseCreated => "release.created",
     /// A release was not deployed automatically, although its pipeline file asks for that.
@@ -278,6 +282,10 @@ names! {
     EnvironmentWindowOpened => "environment.window-opened",
     /// A freeze window ended.
     EnvironmentWindowClosed => "environment.window-closed",
+    /// The users of a pipeline began to get a maintenance page.
+    EnvironmentMaintenanceStarted => "environment.maintenance-started",
+    /// The maintenance page of a pipeline was turned off.
+    EnvironmentMaintenanceEnded => "environment.maintenance-ended",
     /// Automatic deploys of a pipeline were put on hold.
     EnvironmentDeploysSuspended => "environment.deploys-suspended",
     /// Automatic deploys of a pipeline were resumed.

@@ -6,6 +6,7 @@ use swell_values::ids::{
     DeploymentId, EnvironmentName, PipelineName, RolloutId, SecretName, ServiceName, TargetName,
 };
 
+use crate::domain::DomainName;
 use crate::placement::Shortfall;
 
 /// A dependent that blocks a change for as long as it exists.
@@ -21,6 +22,8 @@ pub enum Blocker {
     /// A pipeline whose source is the repository.
     #[error("pipeline {0} builds it")]
     Pipeline(PipelineName),
+    #[error("the domain {0} leads to it")]
+    Domain(DomainName),
 }
 
 impl Blocker {
@@ -31,6 +34,7 @@ impl Blocker {
             Blocker::Deployment { environment, pipeline } => {
                 format!("stop it with `swell undeploy {pipeline} --env {environment}`")
             }
+            Blocker::Domain(name) => format!("run `swell domain rm '{name}'`"),
             Blocker::Builds(_) => {
                 "wait for the builds, or cancel them with `swell abort BUILD`".into()
             }

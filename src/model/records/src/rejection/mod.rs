@@ -18,6 +18,7 @@ use swell_values::{
 use crate::{
     archive::ArchiveRejection,
     cluster::clock::CLOCK_CONFIRM_AFTER,
+    domain::DomainRejection,
     identity::IdentityRejection,
     lifecycle::Blocker,
     placement::PlacementRejection,
@@ -69,6 +70,12 @@ impl From<ServerRejection> for RuleError {
 impl From<PlacementRejection> for RuleError {
     fn from(rejection: PlacementRejection) -> Self {
         Self::Rejected(Rejection::Placement(Box::new(rejection)))
+    }
+}
+
+impl From<DomainRejection> for RuleError {
+    fn from(rejection: DomainRejection) -> Self {
+        Self::Rejected(Rejection::Domain(Box::new(rejection)))
     }
 }
 
@@ -177,6 +184,8 @@ pub enum Rejection {
     Task(#[from] TaskRejection),
     #[error(transparent)]
     Placement(Box<PlacementRejection>),
+    #[error(transparent)]
+    Domain(Box<DomainRejection>),
     /// A protected environment refuses a release or a person.
     #[error(transparent)]
     Protection(#[from] ProtectionRejection),
@@ -351,6 +360,7 @@ impl Rejection {
             Rejection::Restore(rejection) => rejection.code(),
             Rejection::Task(rejection) => rejection.code(),
             Rejection::Placement(rejection) => rejection.code(),
+            Rejection::Domain(rejection) => rejection.code(),
             Rejection::Protection(rejection) => rejection.code(),
             Rejection::Identity(rejection) => rejection.code(),
             Rejection::TokenRevoked(_) => "token_revoked",
@@ -406,6 +416,7 @@ impl Rejection {
             Rejection::Secret(rejection) => rejection.hint(),
             Rejection::Task(rejection) => rejection.hint(),
             Rejection::Placement(rejection) => rejection.hint(),
+            Rejection::Domain(rejection) => rejection.hint(),
             Rejection::Restore(rejection) => rejection.hint(),
             Rejection::Protection(rejection) => rejection.hint(),
             Rejection::Identity(rejection) => rejection.hint(),
@@ -416,6 +427,7 @@ impl Rejection {
                 "`swell env ls` lists them; `swell env create` makes one".into()
             }
             Rejection::NotFound(Subject::Certificate(_)) => "`swell cert ls` lists them".into(),
+            Rejection::NotFound(Subject::Domain(_)) => "`swell domain ls` lists them".into(),
             Rejection::NotFound(Subject::Image(_)) => "`swell image ls` lists them".into(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
             Rejection::NotFound(Subject::Repository(_)) => {

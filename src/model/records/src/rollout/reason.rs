@@ -204,6 +204,8 @@ pub enum Evidence {
     /// Some gateways that serve the release send no measurements. `names` lists at most
     /// [`SAMPLE_NAMES_MAX`] of them.
     GatewaysSilent { names: Vec<String>, count: u64 },
+    /// The deployment was in maintenance during the bake, so users did not reach the release.
+    Maintenance,
     /// The requests of an HTTP gate, of which the share `success` had to succeed.
     Http {
         path: String,

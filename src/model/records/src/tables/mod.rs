@@ -169,11 +169,17 @@ pub enum Table {
     TaskHistories,
     /// Feature flags, by environment and pipeline.
     Flags,
+    /// Domains, by environment and pipeline.
+    Domains,
+    /// The deployments that are in maintenance.
+    Maintenance,
+    /// What gateways are set to serve, by their names.
+    GatewayFrontends,
 }
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 80] = [
+    pub const ALL: [Table; 83] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -254,6 +260,9 @@ impl Table {
         Table::OpenTasks,
         Table::TaskHistories,
         Table::Flags,
+        Table::Domains,
+        Table::Maintenance,
+        Table::GatewayFrontends,
     ];
 
     /// The stable name, as the column family and `doctor` use it.
@@ -339,6 +348,9 @@ impl Table {
             Table::OpenTasks => "open_tasks",
             Table::TaskHistories => "task_histories",
             Table::Flags => "flags",
+            Table::Domains => "domains",
+            Table::Maintenance => "maintenance",
+            Table::GatewayFrontends => "gateway_frontends",
         }
     }
 }

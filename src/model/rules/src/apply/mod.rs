@@ -148,6 +148,7 @@ fn dispatch<T: Tables>(
         Action::Task(action) => crate::task::apply::apply(context, action),
         Action::Protection(action) => crate::protection::apply::apply(context, action),
         Action::Placement(action) => crate::placement::apply::apply(context, action),
+        Action::Domain(action) => crate::domain::apply::apply(context, action),
         Action::Flag(action) => crate::flag::apply::apply(context, action),
     }
 }

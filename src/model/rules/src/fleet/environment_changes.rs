@@ -137,6 +137,7 @@ pub(super) fn rename<T: Tables>(
     }
 
     rename_environment(context, name, to)?;
+    crate::domain::lifecycle::follow_environment(context, name, Some(to))?;
     task::lifecycle::relocate(context, |at, pipeline| {
         (at == name).then(|| Some((to.clone(), pipeline.clone())))
     })?;
@@ -150,6 +151,7 @@ pub(super) fn remove<T: Tables>(
 ) -> Result<Subject, RuleError> {
     take(context, name)?;
     remove_values_of(context, name)?;
+    crate::domain::lifecycle::follow_environment(context, name, None)?;
     let subject = Subject::Environment(name.clone());
     task::lifecycle::relocate(context, |at, _| (at == name).then_some(None))?;
     context.event(subject.clone(), EventKind::EnvironmentRemoved);

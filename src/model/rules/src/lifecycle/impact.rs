@@ -81,6 +81,7 @@ pub(crate) fn check_dependents<T: ReadTables>(
         }
         _ => return Ok(()),
     };
+    blockers.extend(crate::domain::lifecycle::blockers(tables, action)?);
     blockers.truncate(BLOCKERS_MAX);
     if blockers.is_empty() { Ok(()) } else { Err(Rejection::InUse { subject, blockers }.into()) }
 }

@@ -131,6 +131,7 @@ fn give_up<T: Tables>(
     context.tables.delete::<Pipeline>(&pipeline.key())?;
     replace_pipeline(context, name, successor.as_ref().map(|successor| &successor.name))?;
     let renamed = successor.as_ref().map(|successor| &successor.name);
+    crate::domain::lifecycle::follow_pipeline(context, name, renamed)?;
     task::lifecycle::relocate(context, |at, of| {
         (of == name).then(|| renamed.map(|to| (at.clone(), to.clone())))
     })?;

@@ -31,6 +31,7 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
         flags.values.revision = FLAGS_WITHHELD;
         context.tables.put(&flags)?;
     }
+    crate::domain::restored::begin(context.tables)?;
     delete_first::<Presence, T>(context.tables, SCAN_RECORDS_MAX)?;
 
     context.cluster.next_rollout = number_past(context.cluster.next_rollout);

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use swell_records::domain::Frontend;
 use swell_values::{ids::GatewayId, service::ServedServices, units::Millis};
 
 use super::{
@@ -35,6 +36,9 @@ pub struct GatewayHello {
     /// server answers. `None` if it has no saved table.
     #[serde(default)]
     pub saved: Option<StateVersion>,
+    /// `None` if no listener routes by host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frontend: Option<Box<Frontend>>,
 }
 
 impl GatewayHello {
@@ -106,6 +110,7 @@ mod tests {
             state_version: state_version(5),
             hash: RoutesHash::default(),
             saved: saved.map(state_version),
+            frontend: None,
         };
         assert_eq!([None, Some(3), Some(7)].map(|saved| hello(saved).oldest().index), [5, 3, 5]);
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use swell_pipeline_file::ProxySettings;
-use swell_records::rollout::Split;
+use swell_records::{domain::Sites, rollout::Split};
 use swell_values::{
     digest::Digest,
     ids::{ReleaseId, TargetName},
@@ -21,6 +21,8 @@ pub struct RouteTable {
     /// Version of the state that the table was derived from.
     pub state_version: StateVersion,
     services: BTreeMap<ServiceKey, Arc<ServiceRoute>>,
+    #[serde(skip_serializing_if = "Sites::is_empty")]
+    sites: Arc<Sites>,
     #[serde(skip_serializing)]
     hash: RoutesHash,
 }
@@ -29,11 +31,15 @@ pub struct RouteTable {
 struct TableParts {
     state_version: StateVersion,
     services: BTreeMap<ServiceKey, Arc<ServiceRoute>>,
+    #[serde(default)]
+    sites: Arc<Sites>,
 }
 
 impl From<TableParts> for RouteTable {
     fn from(parts: TableParts) -> Self {
-        Self::new(parts.state_version, parts.services)
+        let mut table = Self::new(parts.state_version, parts.services);
+        table.set_sites(parts.sites);
+        table
     }
 }
 
@@ -53,6 +59,18 @@ impl RouteTable {
     /// Services by name.
     pub fn services(&self) -> &BTreeMap<ServiceKey, Arc<ServiceRoute>> {
         &self.services
+    }
+
+    /// The domains and maintenance pages.
+    pub fn sites(&self) -> &Arc<Sites> {
+        &self.sites
+    }
+
+    /// Replaces the domains and maintenance pages, and returns the previous ones.
+    pub fn set_sites(&mut self, sites: Arc<Sites>) -> Arc<Sites> {
+        self.hash.remove(ServiceHash::of_sites(&self.sites));
+        self.hash.add(ServiceHash::of_sites(&sites));
+        std::mem::replace(&mut self.sites, sites)
     }
 
     /// Hash of the routes without their state version.
@@ -100,6 +118,18 @@ impl RoutesHash {
 /// Hash of a service's route: the first 16 bytes of the SHA-256 of its MessagePack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServiceHash(u128);
+
+impl ServiceHash {
+    /// The part of a table's hash that stands for `sites`. Empty sites add nothing, so a table of
+    /// version 0.1.0 keeps its hash.
+    pub fn of_sites(sites: &Sites) -> Self {
+        if sites.is_empty() {
+            return Self(0);
+        }
+        let digest = Digest::of(&rmp_serde::to_vec(sites).unwrap_or_default()).0;
+        Self(u128::from_le_bytes(std::array::from_fn(|byte| digest[byte])))
+    }
+}
 
 /// The route to one service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -218,12 +248,6 @@ pub enum InstanceState {
     Draining,
 }
 
-/// Returns the names under which a service for `host` is looked up, in order: the host itself, then
-/// without its last label, and so on down to the first label.
-pub fn host_candidates(host: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(host), |name| name.rsplit_once('.').map(|(rest, _)| rest))
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -310,13 +334,5 @@ mod tests {
         ] {
             assert!(bad.parse::<ServiceKey>().is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn host_candidates_go_from_whole_host_to_first_label() {
-        assert_eq!(
-            host_candidates("web.shop.prod.lan").collect::<Vec<_>>(),
-            ["web.shop.prod.lan", "web.shop.prod", "web.shop", "web"]
-        );
     }
 }

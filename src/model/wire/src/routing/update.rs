@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use swell_records::rollout::Split;
+use swell_records::{domain::Sites, rollout::Split};
 use swell_values::service::ServiceKey;
 
 use super::table::{RouteTable, RoutesHash, ServiceRoute};
@@ -35,6 +35,10 @@ pub struct RouteUpdate {
     pub services: BTreeMap<ServiceKey, Arc<ServiceRoute>>,
     /// Services that the table no longer has.
     pub removed: BTreeSet<ServiceKey>,
+    /// All domains and maintenance pages. `None` if they are unchanged, or if a complete table has
+    /// none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<Arc<Sites>>,
     /// Whether the update continues in the next frame. It is applied once it is complete.
     pub more: bool,
 }
@@ -72,6 +76,7 @@ impl RouteUpdate {
             hash: table.hash(),
             services: table.services().clone(),
             removed: BTreeSet::new(),
+            sites: (!table.sites().is_empty()).then(|| Arc::clone(table.sites())),
             more: false,
         }
     }
@@ -86,6 +91,7 @@ impl RouteUpdate {
         }
         self.services.extend(next.services);
         self.removed.extend(next.removed);
+        self.sites = next.sites.or(self.sites.take());
         self.more = next.more;
         Ok(())
     }
@@ -102,10 +108,16 @@ impl RouteUpdate {
             hash,
             services: BTreeMap::new(),
             removed: BTreeSet::new(),
+            sites: None,
             more: true,
         };
 
         let mut frames = Vec::new();
+        if self.sites.is_some() {
+            // The limits on domains and maintenance keep them within one frame.
+            frames.push(RouteUpdate { sites: self.sites, ..empty() });
+        }
+
         let mut frame = empty();
         let mut bytes = 0;
         let mut begin_frame_for = |frame: &mut RouteUpdate, size: usize| {
@@ -164,8 +176,16 @@ impl RouteTable {
         changes.extend(update.services.into_iter().map(|(key, route)| (key, Some(route))));
         changes.extend(update.removed.into_iter().map(|key| (key, None)));
 
+        let sites = match update.from {
+            None => Some(update.sites.unwrap_or_default()),
+            Some(_) => update.sites,
+        };
+        let sites_before = sites.map(|sites| self.set_sites(sites));
         let before = self.replace(changes);
         if self.hash() != update.hash {
+            if let Some(sites) = sites_before {
+                self.set_sites(sites);
+            }
             self.replace(before);
             return Err(UpdateError::HashDiffers { to });
         }

@@ -26,7 +26,7 @@ use swell_values::{
 };
 use swell_wire::desired::StateVersion;
 
-use super::{Deployed, KnownRollout, KnownService, KnownServices, Routes, TargetAddress};
+use super::{AllSites, Deployed, KnownRollout, KnownService, KnownServices, Routes, TargetAddress};
 use crate::observations::parse_key;
 use crate::routes::changes::RecentChanges;
 
@@ -41,6 +41,7 @@ impl Routes {
             state_version: StateVersion { cluster: cluster.generation, index: applied },
             lost: lost(tables)?,
             recent: RecentChanges::since(applied),
+            sites: AllSites::from_tables(tables, applied)?,
             ..Self::default()
         };
         let mut touched = Touched::default();
@@ -91,6 +92,7 @@ impl Routes {
         self.state_version.index = batch.index;
         let mut touched = Touched::default();
         for change in &batch.changes {
+            self.sites.update(change, batch.index);
             match change {
                 Change::Cluster(cluster) => self.state_version.cluster = cluster.generation,
                 Change::EnvironmentMembers(members) => {

@@ -4,6 +4,7 @@ use swell_records::fleet::outdated::Machine;
 use swell_rules::identity::testing;
 
 use super::*;
+use swell_records::domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site};
 
 pub(super) const COMMANDS: &[(&str, Prepare)] = &[
     ("report of one target", |world, file| {
@@ -74,6 +75,22 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
             serves: ServedServices::All,
         }
         .into()
+    }),
+    ("new domain", |_, _| {
+        let site = Site {
+            name: name("shop.test"),
+            target: DomainTarget::Service(name("shop/production/web")),
+        };
+        let new = NewDomain {
+            site,
+            replaces: false,
+            shares: false,
+            certificate: CertificateChoice::Never,
+        };
+        DomainAction::Add(Box::new(new)).into()
+    }),
+    ("maintenance", |_, _| {
+        DomainAction::StartMaintenance { deployment: name("shop/production"), message: None }.into()
     }),
     ("presence of a gateway", |_, _| {
         let gateways = vec![GatewayId("5e".into())];

@@ -2,6 +2,7 @@
 
 use swell_analysis::{Arm, Finding, Outcome, Recorder, Symptom, Totals, User};
 use swell_records::{
+    domain::DomainAction,
     failing_requests::{FailingRequests, RequestFault},
     fleet::{EnvironmentAction, EnvironmentEdit, FleetAction},
     gate::Gate,
@@ -269,6 +270,20 @@ fn silent_gateway_holds_up_a_pass_and_is_named_but_does_not_hold_up_a_failure() 
     let silent = Evidence::GatewaysSilent { names: vec!["mute".into()], count: 1 };
     let late = readings(&deploy, &recorded(&deploy, FINE, 20), 20);
     assert_eq!(concluded(&deploy, &late, 20), Some((Verdict::Inconclusive, silent)));
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 20),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
+}
+
+#[test]
+fn maintenance_holds_up_a_pass_but_not_a_failure() {
+    let mut deploy = baking("");
+    let deployment = name("shop/production");
+    deploy.world.ok(DomainAction::StartMaintenance { deployment, message: None });
+
+    let fine = readings(&deploy, &recorded(&deploy, FINE, 10), 10);
+    assert_eq!(concluded(&deploy, &fine, 10), Some((Verdict::Inconclusive, Evidence::Maintenance)));
     assert_eq!(
         judged(&deploy, HALF_FAIL, 20),
         Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))

@@ -78,6 +78,9 @@ event.data(DataKey::Reason, "both-releases-fail").data(DataKey::Service, service
                     .data(DataKey::Service, &fuse.service)
                     .data(DataKey::Gateway, &fuse.gateway);
             }
+            Evidence::Maintenance => {
+                event.data(DataKey::Reason, "maintenance");
+            }
             Evidence::GatewaysSilent { names, .. } => {
                 event
                     .data(DataKey::Reason, "gateways-silent")

@@ -9,6 +9,7 @@ mod traffic;
 use std::collections::BTreeMap;
 
 use swell_records::{
+    domain::Maintenance,
     gate::Gate,
     release::{Release, release_key},
     rollout::{Deployment, PauseReason, Rollout, RolloutAction, RolloutHead, Verdict, deployment_key},
@@ -57,6 +58,13 @@ pub fn next_check<T: ReadTables>(
         return Ok(None);
     };
     let mut concluded: Vec<(Gate, Conclusion)> = Vec::new();
+    // This conclusion comes first, so that only a failure takes priority over it.
+    if rollout.pending.contains(&Gate::Analysis)
+        && Maintenance::of(tables, &deployment.id())?.is_some()
+    {
+        concluded.push((Gate::Analysis, traffic::during_maintenance(rollout)));
+    }
+
     let mut full_round = None;
 
     if let Some((split, reading)) = deployment.split.as_ref().zip(readings.traffic.as_ref())

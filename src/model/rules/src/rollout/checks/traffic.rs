@@ -199,6 +199,13 @@ pub(super) fn conclude(
     })
 }
 
+/// The verdict of an analysis while users get the maintenance page. The rollout pauses, and repeats
+/// the bake when it is resumed. A judge in shadow mode stops nothing.
+pub(super) fn during_maintenance(rollout: &RolloutHead) -> Conclusion {
+    let is_shadow = rollout.settings.analysis.mode == AnalysisMode::Shadow;
+    (if is_shadow { Verdict::Pass } else { Verdict::Inconclusive }, Evidence::Maintenance)
+}
+
 /// Whether watching until `end` could change the result, because the sequential test may still
 /// detect a regression or enough requests may still arrive.
 fn needs_overtime(

@@ -1,0 +1,154 @@
+//! `swell domain`: the names under which gateways serve users.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{
+    cert::{self, AuthorityArgs},
+    or_dash,
+};
+use crate::{
+    context::Context,
+    failure::{Exit, Result},
+    input::parse_optional,
+    output::table,
+};
+use swell_api::{
+    access::certificate::{AuthorityRequest, CertificateState},
+    traffic::domain::{AddDomain, DomainFilter, DomainView},
+};
+use swell_client::{Answer, api};
+use swell_records::certificate::GATEWAYS_ASK_EVERY;
+use swell_values::{ids::EnvironmentName, service::ServiceKey};
+
+/// Subcommands of `swell domain`
+#[derive(Debug, clap::Subcommand)]
+pub enum DomainCommand {
+    /// Routes a name to a service, and orders its certificate if the cluster has an authority
+    Add(Box<AddArgs>),
+    /// Lists domains by name
+    #[command(alias = "list")]
+    Ls {
+        /// Name of a pipeline [default: all]
+        pipeline: Option<String>,
+    },
+    /// Removes a domain, and the certificate that was ordered with it
+    #[command(alias = "remove")]
+    Rm {
+        /// Name of the domain, as `swell domain ls` shows it
+        domain: String,
+    },
+}
+
+/// `swell domain add DOMAIN SERVICE`
+#[derive(Debug, clap::Args)]
+pub struct AddArgs {
+    /// Host with an optional path, such as shop.example.com, shop.example.com/api or
+    /// `*.example.com`
+    domain: String,
+    /// Service that gets the requests, as PIPELINE/ENVIRONMENT/SERVICE
+    #[arg(required_unless_present_any = ["redirect", "base"])]
+    service: Option<ServiceKey>,
+    /// Redirect users to this other domain
+    #[arg(long, value_name = "DOMAIN", conflicts_with_all = ["service", "base"])]
+    redirect: Option<String>,
+    /// Serve every service of this environment as SERVICE.PIPELINE.DOMAIN
+    #[arg(long, value_name = "ENVIRONMENT", conflicts_with = "service")]
+    base: Option<EnvironmentName>,
+    /// Take the name from its present target
+    #[arg(long)]
+    replace: bool,
+    /// Allow hosts in common with another deployment, such as two paths of one host
+    #[arg(long)]
+    share: bool,
+    /// Order the certificate from Let's Encrypt or --authority, and accept its terms [default: from
+    /// the authority of the newest certificate, if any]
+    #[arg(long)]
+    https: bool,
+    /// Order no certificate
+    #[arg(long, conflicts_with_all = ["https", "AuthorityArgs"])]
+    no_cert: bool,
+    #[command(flatten)]
+    authority: AuthorityArgs,
+    /// Do not wait until the certificate is issued
+    #[arg(long)]
+    detach: bool,
+}
+
+/// Runs `swell domain`.
+pub async fn run(context: &Context, command: DomainCommand) -> Result<Exit> {
+    match command {
+        DomainCommand::Add(args) => add(context, *args).await?,
+        DomainCommand::Ls { pipeline } => list(context, pipeline).await?,
+        DomainCommand::Rm { domain } => {
+            context.client()?.send(api::remove_domain(&domain)).await?;
+            context
+                .output
+                .result(&json!({ "removed": domain }), || format!("removed {domain}\n"))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn add(context: &Context, args: AddArgs) -> Result<()> {
+    let client = context.client()?;
+    let authority = args.authority.request()?;
+    let names_authority = args.https || authority != AuthorityRequest::default();
+    let body = AddDomain {
+        domain: args.domain,
+        service: args.service,
+        redirect: args.redirect,
+        base_of: args.base,
+        replace: args.replace,
+        share: args.share,
+        certificate: names_authority.then_some(authority),
+        no_certificate: args.no_cert,
+    };
+    let mut added = client.send(api::add_domain(&body)).await?;
+    if let Some(problem) = &added.view.problem {
+        context.output.progress(format!("warning: {problem}"));
+    }
+
+    if let Some(certificate) = &added.view.certificate
+        && certificate.state == CertificateState::Ordering
+    {
+        context.output.progress(format!("added; ordering a certificate for {}", certificate.host));
+        if !args.detach {
+            cert::issued(&client, &certificate.host).await?;
+            // Gateways poll for certificates, and the address should work once it is printed.
+            tokio::time::sleep(GATEWAYS_ASK_EVERY.as_duration() + Duration::from_secs(1)).await;
+            added = client.send(api::get_domain(&added.view.domain)).await?;
+        }
+    }
+
+    let DomainView { domain, url, leads_to, .. } = added.view;
+    context
+        .output
+        .result(&added.value, || format!("{} leads to {leads_to}\n", url.unwrap_or(domain)))?;
+    Ok(())
+}
+
+async fn list(context: &Context, pipeline: Option<String>) -> Result<()> {
+    let filter = DomainFilter { pipeline: parse_optional(pipeline)?, ..Default::default() };
+    let (domains, items) =
+        Answer::unzip(context.client()?.list_all(api::list_domains(&filter)).await?);
+
+    let row = |one: &DomainView| {
+        let certificate = one.certificate.as_ref().map(|certificate| certificate.state.to_string());
+        [
+            one.domain.clone(),
+            one.leads_to.clone(),
+            or_dash(certificate),
+            or_dash(Some(one.gateways.join(", "))),
+        ]
+    };
+    let header = ["DOMAIN", "LEADS TO", "CERTIFICATE", "GATEWAYS"];
+    let empty = "no domains; add one with `swell domain add DOMAIN PIPELINE/ENVIRONMENT/SERVICE`";
+    let mut text = table(header, domains.iter().map(row), empty);
+    for DomainView { domain, problem, .. } in &domains {
+        text.extend(problem.iter().map(|problem| format!("\n{domain}: {problem}\n")));
+    }
+    context.output.result(&json!({ "items": items }), || text)?;
+    Ok(())
+}

@@ -1,0 +1,15 @@
+//! The names under which users reach services, and the maintenance pages that replace them.
+
+mod action;
+mod frontend;
+mod name;
+mod rejection;
+mod state;
+
+pub use self::{
+    action::{CertificateChoice, DomainAction, NewDomain},
+    frontend::{Frontend, GatewayFrontend, Hosts},
+    name::{DomainName, HostPattern},
+    rejection::DomainRejection,
+    state::{Domain, DomainTarget, Maintenance, Site, Sites},
+};

@@ -1,0 +1,21 @@
+//! Domains and maintenance pages.
+//!
+//! - `apply`: adding and removing, and `ownership`: which names may stand side by side
+//! - `certificates`: the certificates that come and go with domains
+//! - `maintenance`: turning the page on and off
+//! - `lifecycle`, `restored`: what follows from a rename, a removal or a restore
+//! - `addresses`: where users reach a deployment
+
+pub mod addresses;
+pub(crate) mod apply;
+mod certificates;
+pub(crate) mod lifecycle;
+mod maintenance;
+mod ownership;
+pub(crate) mod restored;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+/// The most domains that people can add. Gateways can keep as many again through a restore.
+const DOMAINS_MAX: usize = 2000;

@@ -1,0 +1,94 @@
+//! Builds the views of domains, and of the addresses of a deployment.
+
+use swell_api::{
+    access::certificate::CertificateView,
+    traffic::domain::{AddressesView, DomainView, ServiceAddresses},
+};
+use swell_records::{
+    certificate::HostCertificate,
+    domain::{Domain, DomainTarget, GatewayFrontend, Maintenance, Site},
+    tables::{ReadTables, TablesError, key},
+};
+use swell_rules::domain::addresses::{Frontends, preferred, routed_services, url};
+use swell_values::{ids::DeploymentId, service::ServiceKey, units::Timestamp};
+
+/// The view of `domain` at `now`.
+pub fn domain_view<T: ReadTables>(
+    tables: &T,
+    frontends: &Frontends,
+    domain: &Domain,
+    now: Timestamp,
+) -> Result<DomainView, TablesError> {
+    let Site { name, target } = &domain.site;
+    let gateways = frontends.serving(domain);
+    let certificate: Option<HostCertificate> = tables.get(&key(name.host()))?;
+
+    Ok(DomainView {
+        domain: name.to_string(),
+        leads_to: target.to_string(),
+        environment: target.environment().to_string(),
+        service: target.service().map(ToString::to_string),
+        redirect: match target {
+            DomainTarget::Redirect { to, .. } => Some(to.to_string()),
+            _ => None,
+        },
+        url: preferred(&gateways).map(|frontend| url(tables, name, frontend)).transpose()?,
+        gateways: gateways.iter().map(|one| one.gateway.clone()).collect(),
+        problem: problem(tables, domain, &gateways, certificate.is_some())?,
+        certificate: certificate.map(|certificate| CertificateView::of(certificate, now)),
+        kept: domain.is_kept(),
+    })
+}
+
+fn problem<T: ReadTables>(
+    tables: &T,
+    domain: &Domain,
+    gateways: &[&GatewayFrontend],
+    has_certificate: bool,
+) -> Result<Option<String>, TablesError> {
+    let target = &domain.site.target;
+    if domain.is_kept() {
+        return Ok(Some(
+            "the restored backup lacks this domain; add it again, or remove it".into(),
+        ));
+    }
+    if gateways.is_empty() {
+        return Ok(Some(format!(
+            "no gateway serves this domain; start one for {}, or check `domain`, `host` and `env` \
+             in the gateways' settings",
+            target.environment()
+        )));
+    }
+    if has_certificate && gateways.iter().all(|gateway| gateway.frontend.https.is_none()) {
+        return Ok(Some("none of its gateways has `https` in its settings".into()));
+    }
+
+    let Some(service) = target.service() else { return Ok(None) };
+    let deployed = routed_services(tables, &service.deployment())?;
+    let is_deployed = deployed.iter().any(|one| one.name == service.service);
+    Ok((!is_deployed)
+        .then(|| format!("{service} is not deployed or has no port, so users get 503")))
+}
+
+/// Where users reach `deployment`.
+pub fn addresses_view<T: ReadTables>(
+    tables: &T,
+    deployment: &DeploymentId,
+) -> Result<AddressesView, TablesError> {
+    let frontends = Frontends::load(tables)?;
+    let domains = Domain::leading_to(tables, deployment)?;
+
+    let mut services = Vec::new();
+    for routed in routed_services(tables, deployment)? {
+        let DeploymentId { pipeline, environment } = deployment.clone();
+        let service = ServiceKey { pipeline, environment, service: routed.name };
+        let has_domain = domains.iter().any(|one| one.site.target.service() == Some(&service));
+        if routed.speaks_http || has_domain {
+            let urls = frontends.urls_of(tables, &service, &domains)?;
+            services.push(ServiceAddresses { service: service.service.to_string(), urls });
+        }
+    }
+
+    let maintenance = Maintenance::of(tables, deployment)?.map(Into::into);
+    Ok(AddressesView { services, maintenance })
+}
