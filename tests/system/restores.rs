@@ -179,21 +179,26 @@ fn restore_fails_no_request_removes_no_pipeline_and_asks_before_a_migration() {
     require_root();
     let site = Site::start();
     site.deploy("shop", 1, &format!("{DEPLOY}{JOB}"));
+    site.ok("maintenance on shop");
     site.back_up();
+    site.ok("maintenance off shop");
 
-    // After the backup come a new password, an irreversible migration, and another pipeline.
+    // After the backup come a domain, a password, an irreversible migration, and another pipeline.
+    site.ok("domain add shop.test shop/production/web");
     let migrating = format!("{DEPLOY}{MIGRATION}");
     site.set_password("shop", "second-password");
     site.deploy("shop", 2, &migrating);
     site.create("blog", "second-password");
     site.deploy("blog", 7, DEPLOY);
     let jobs = site.database.lock().unwrap().jobs;
-    let traffic = Traffic::start_on_all(site.client.gateway, &[SHOP.into(), BLOG.into()], 2);
+    let hosts = [SHOP, BLOG, "shop.test"].map(str::to_owned);
+    let traffic = Traffic::start_on_all(site.client.gateway, &hosts, 3);
 
     site.restore();
     site.wait_for_status("the backup says shop@1; shop@2 runs on web-1, web-2");
     let status = site.wait_for_status("that nothing runs; blog@1 runs on web-1, web-2");
     assert!(!status.contains("swell rollback"), "{status}");
+    site.wait_for_status("The restored backup lacks 1 domain of shop");
     site.servers.restart("web-1");
     site.assert_refused("deploy shop", "shop@1 is older than shop@2");
     site.assert_refused("rollback shop", "is detached");
@@ -206,6 +211,9 @@ fn restore_fails_no_request_removes_no_pipeline_and_asks_before_a_migration() {
     site.ok("deploy shop --migration skip");
     site.wait_for_version(SHOP, 3);
     site.wait_for_version(BLOG, 7);
+    site.wait_for_version("shop.test", 3);
+    site.ok("domain add shop.test shop/production/web");
+    assert_eq!(site.deployment("shop")["kept_domains"], 0);
 
     let met = traffic.stop();
     assert!(met.requests() > 0);

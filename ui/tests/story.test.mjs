@@ -6,7 +6,7 @@ import { execFileSync } from "node:child_process";
 import { seriousFindings } from "./support/axe.mjs";
 import { connection, settled, shows, title } from "./support/browser.mjs";
 import { Cable } from "./support/cable.mjs";
-import { act, goTo } from "./support/keyboard.mjs";
+import { act, goTo, openAction } from "./support/keyboard.mjs";
 import { inTwoWaves, openShop } from "./support/pipeline.mjs";
 import { suite } from "./support/suite.mjs";
 import { sendTraffic } from "./support/traffic.mjs";
@@ -89,6 +89,31 @@ suite("the story of a push", async ({ cluster, browser, check }) => {
     await followWaves(page);
     await followBadCanary(page, cluster, shop);
   });
+
+  await check(
+    "the address that a deploy prints opens in the browser, and so do a new domain and its maintenance page",
+    async (open) => {
+      const env = { ...process.env, SWELL_ADDR: cluster.url, SWELL_TOKEN: cluster.tokens.admin };
+      const said = execFileSync(cluster.program, ["status", "r1", "--watch"], { env, encoding: "utf8", stdio: "pipe" });
+      const address = said.trim().split(" ").at(-1);
+      const user = await browser.chromium.newPage();
+      assert.equal((await user.goto(address)).status(), 200);
+
+      const page = await open("/ui/deployments/shop/production", { as: "admin" });
+      assert.equal(await page.getByRole("link", { name: address }).getAttribute("href"), address);
+      const dialog = await openAction(page, "Add domain");
+      await dialog.getByRole("textbox", { name: "Domain" }).fill("shop.localhost");
+      await dialog.getByRole("button", { name: "Add domain" }).click();
+      const domain = await page.getByRole("link", { name: "http://shop.localhost" }).getAttribute("href");
+      const userGets = (status) => until(`the user gets ${status}`, async () => (await user.goto(domain)).status() === status);
+
+      await act(page, "Start maintenance", { command: "swell maintenance on shop" });
+      await userGets(503);
+      await shows(user, "down for maintenance");
+      await act(page, "End maintenance", { command: "swell maintenance off shop" });
+      await userGets(200);
+    },
+  );
 
   await check("after a cut, the page is stale, catches up, and acts by keyboard", async (open) => {
     const cable = await Cable.lay(cluster, browser.origin);

@@ -22,12 +22,16 @@ impl Authority {
     /// Starts an authority whose certificates last 40 seconds. It validates a new challenge on
     /// `http_port` for every order.
     pub(super) fn start(shop: &Shop, http_port: u16) -> Self {
+        Self::with_lifetime(shop, http_port, 40)
+    }
+
+    pub(super) fn with_lifetime(shop: &Shop, http_port: u16, seconds: u32) -> Self {
         let [directory, management, dns, dns_management] = [(); 4].map(|()| free_port());
         shop.sh("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -keyout pebble.key -out pebble.pem \
                  -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE");
         let config = serde_json::json!({ "pebble": {
             "listenAddress": directory, "managementListenAddress": management, "certificate": "pebble.pem", "privateKey": "pebble.key",
-            "httpPort": http_port, "tlsPort": 1, "certificateValidityPeriod": 40,
+            "httpPort": http_port, "tlsPort": 1, "certificateValidityPeriod": seconds,
         }});
         fs::write(shop.client.folder.path().join("pebble.json"), config.to_string()).unwrap();
 
@@ -69,10 +73,12 @@ impl Authority {
 
     /// The arguments of `swell` that order a certificate for [`NAME`].
     pub(super) fn order_command(&self) -> String {
-        format!(
-            "cert add {NAME} --env production --authority https://{}/dir --authority-ca pebble.pem",
-            self.directory
-        )
+        format!("cert add {NAME} --env production {}", self.flags())
+    }
+
+    /// The flags of `swell` that name this authority.
+    pub(super) fn flags(&self) -> String {
+        format!("--authority https://{}/dir --authority-ca pebble.pem", self.directory)
     }
 
     /// Makes every DNS name resolve to `gateway`.

@@ -6,6 +6,7 @@
   import { Paging } from "../../api/paging.svelte";
   import { about, query, slowPoll } from "../../api/query.svelte";
   import Card from "../../components/Card.svelte";
+  import Domains from "../../components/Domains.svelte";
   import Empty from "../../components/Empty.svelte";
   import Loaded from "../../components/Loaded.svelte";
   import Page from "../../components/Page.svelte";
@@ -125,5 +126,6 @@
     </Card>
   </div>
 
+  <Domains />
   <Certificates />
 </Page>

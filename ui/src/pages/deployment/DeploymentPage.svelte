@@ -2,12 +2,14 @@
 <script lang="ts">
   import { Rocket } from "lucide";
   import ActionButton from "../../actions/ActionButton.svelte";
+  import { endMaintenance } from "../../actions/domains";
   import { hold, liftHold } from "../../actions/protection";
   import { deploy, deployDetached, restart, rollBack } from "../../actions/rollouts";
   import { api } from "../../api/client";
   import { affecting, query, slowPoll } from "../../api/query.svelte";
   import type { Deployment } from "../../api/types";
   import Card from "../../components/Card.svelte";
+  import Domains from "../../components/Domains.svelte";
   import Empty from "../../components/Empty.svelte";
   import Loaded from "../../components/Loaded.svelte";
   import Notice from "../../components/Notice.svelte";
@@ -22,6 +24,7 @@
   import TrafficSplit from "../../components/TrafficSplit.svelte";
   import { to } from "../../shell/router.svelte";
   import { errorShare, fullTime, latency, number, orDash, percent, plural, timeOfDay, who } from "../../text/format";
+  import Addresses from "./Addresses.svelte";
   import Flags from "./Flags.svelte";
   import History from "./History.svelte";
   import Instances from "./Instances.svelte";
@@ -100,6 +103,12 @@
       {#if deployment.detached}
         <Notice text="Detached since a restore: {deployment.detached.summary}" hint={deployment.detached.hint} />
       {/if}
+      {#if deployment.maintenance}
+        {const { by, at, message } = $derived(deployment.maintenance)}
+        <Notice text="Users get the maintenance page." hint="Set by {who(by)} on {fullTime(at)}: {message}">
+          <ActionButton action={endMaintenance(pipeline, environment)} small />
+        </Notice>
+      {/if}
       {#if deployment.hold}
         {const { by, at, why } = $derived(deployment.hold)}
         <Notice text="Automatic deploys are on hold." hint="Set by {who(by)} on {fullTime(at)}{why ? `: ${why}` : ''}">
@@ -123,6 +132,7 @@
         <Notice tone={lookOf(deployment.restart.state).tone} text="Restart: {deployment.restart.summary}" />
       {/if}
       <Stats stats={statsOf(deployment)} />
+      <Addresses {pipeline} {environment} />
       {#if health.services.length > 0}<Services {pipeline} {environment} services={health.services} />{/if}
       {#if health.failure}
         <Card title="Unhealthy targets">
@@ -149,6 +159,7 @@
         <Tasks {pipeline} {environment} />
         <Flags {pipeline} {environment} />
       </div>
+      <Domains {pipeline} {environment} />
       {#if health.total > 0}<ServiceLogs {pipeline} {environment} />{/if}
     {:else}
       <div class="surface">

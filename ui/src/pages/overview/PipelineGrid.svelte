@@ -20,7 +20,7 @@
   const hasOthers = $derived(used.size > environments.length);
 </script>
 
-{#snippet cell({ pipeline, environment, stable, health, traffic, rollout, quarantined }: Deployment)}
+{#snippet cell({ pipeline, environment, stable, health, traffic, rollout, quarantined, maintenance }: Deployment)}
   {const withdrawn = $derived(quarantined.find(({ release }) => stable && numberOf(release) > numberOf(stable)))}
   {const incoming = $derived(overview.rollouts.find(({ id }) => id === rollout)?.release)}
   {const tone = $derived(lookOf(health.state).tone)}
@@ -29,6 +29,7 @@
       <Status state={health.state} form="icon" />
       {#if stable || !incoming}<strong class="truncate">{stable ?? "No release"}</strong>{/if}
       {#if incoming}<span class="incoming nowrap">{stable ? `→ @${incoming.split("@")[1]}` : `→ ${incoming}`}</span>{/if}
+      {#if maintenance}<span class="tag">Maintenance</span>{/if}
       {#if withdrawn && !incoming}<span class="muted small nowrap">@{numberOf(withdrawn.release)} quarantined</span>{/if}
     </span>
     <span class={["detail small", { toned: tone !== "good", muted: tone === "good" }]}>

@@ -7,6 +7,7 @@
   import { api } from "../../api/client";
   import { affecting, fastPoll, query, slowPoll, type Query } from "../../api/query.svelte";
   import type { Why } from "../../api/types";
+  import AddressList from "../../components/AddressList.svelte";
   import Card from "../../components/Card.svelte";
   import CommitsBetween from "../../components/CommitsBetween.svelte";
   import Loaded from "../../components/Loaded.svelte";
@@ -85,6 +86,9 @@
             <Timeline events={explained.events} />
           </div>
           <div class="stack">
+            {#if rollout.addresses?.services.length}
+              <Card title="Addresses"><AddressList services={rollout.addresses.services} /></Card>
+            {/if}
             <Approvals {rollout} />
             {#if rollout.stable && rollout.stable !== rollout.release}
               {const backward = $derived(numberOf(rollout.release) < numberOf(rollout.stable))}

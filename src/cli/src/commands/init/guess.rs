@@ -278,9 +278,18 @@ impl Project<'_> {
             .take_while(|(index, line)| *index == 0 || !line.starts_with(char::is_alphabetic));
         let statement: String = lines.map(|(_, line)| line).collect();
 
+        // `swell dev` serves names under localhost. Only a list has room for them.
+        let local = if statement.contains("split(',')")
+            || statement.contains("split(\",\")")
+            || statement.contains(".list(")
+        {
+            ",.localhost"
+        } else {
+            ""
+        };
         match statement.split(['"', '\'']).nth(1) {
             Some(variable) if !variable.is_empty() && variable.chars().all(|c| c.is_ascii_uppercase() || c == '_') => {
-                guess.env.push((variable.to_owned(), "${service}.${pipeline}.${environment}".to_owned()));
+                guess.env.push((variable.to_owned(), "${service}.${pipeline}.${environment}".to_owned() + local));
                 guess.edit(&format!("env.{variable}"), "add the host name that your users will type");
             }
             Some("*") => {}
