@@ -15,7 +15,7 @@ use swell_records::{
     identity::Applicant,
 };
 use swell_security::{JoinToken, MachineKey};
-use swell_session::{Backoff, Credential, JoinError, SessionError};
+use swell_session::{Credential, JoinError, ReconnectDelay, SessionError};
 use swell_values::{
     digest::Digest,
     ids::{AgentId, IdError, TargetName},
@@ -296,12 +296,12 @@ async fn keep(
             lost_at = Instant::now();
         }
 
-        wait = Backoff::AGENT.after_loss(lost_at.elapsed(), random.f64());
+        wait = ReconnectDelay::AGENT.after_loss(lost_at.elapsed(), random.f64());
         match ended {
             Ok(End::Busy(retry_after))
             | Err(Error::Session(SessionError::Busy { retry_after, .. })) => {
                 shared.counters.count(&shared.counters.busy);
-                wait = Backoff::AGENT.after_busy(retry_after, random.f64());
+                wait = ReconnectDelay::AGENT.after_busy(retry_after, random.f64());
             }
             Ok(End::Refused(refusal)) => {
                 shared.counters.count(&shared.counters.refused);

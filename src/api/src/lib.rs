@@ -17,4 +17,5 @@ pub mod problem;
 pub mod reason;
 pub mod request;
 pub mod rollout;
+mod tolerant;
 pub mod traffic;

@@ -88,7 +88,7 @@ pub enum Outcome {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Backoff {
+struct SourceFailures {
     failures: u32,
     until: u64,
 }
@@ -98,7 +98,7 @@ struct Neighbor {
     target: u32,
     has: PieceSet,
     is_asked: bool,
-    backoff: Backoff,
+    backoff: SourceFailures,
 }
 
 /// Chooses the requests with which one target fetches one artifact.
@@ -110,7 +110,7 @@ pub struct Selector {
     copies: Vec<u8>,
     /// Open requests, with the times at which they were made.
     open: Vec<(Request, u64)>,
-    upstream: Backoff,
+    upstream: SourceFailures,
     typical_ms: u64,
     is_early: bool,
     /// This target's random offset within the period over which the zone's targets stagger their
@@ -134,7 +134,7 @@ impl Selector {
             has,
             neighbors: Vec::new(),
             open: Vec::new(),
-            upstream: Backoff::default(),
+            upstream: SourceFailures::default(),
             typical_ms: FIRST_TYPICAL_MS,
             is_early,
             stagger_ms,
@@ -168,7 +168,7 @@ impl Selector {
                         target,
                         has,
                         is_asked: false,
-                        backoff: Backoff::default(),
+                        backoff: SourceFailures::default(),
                     });
                     self.neighbors.len() - 1
                 },
@@ -259,7 +259,7 @@ impl Selector {
             Outcome::Failed => (FAILED_PAUSE_MS, true),
         };
         let pause = (first << backoff.failures.min(16)).min(longest);
-        *backoff = Backoff {
+        *backoff = SourceFailures {
             failures: if doubles { backoff.failures + 1 } else { 0 },
             until: now + pause / 2 + pause * jitter / 1024,
         };
@@ -350,7 +350,7 @@ impl Selector {
         }
     }
 
-    fn backoff(&mut self, source: Source) -> Option<&mut Backoff> {
+    fn backoff(&mut self, source: Source) -> Option<&mut SourceFailures> {
         match source {
             Source::Upstream => Some(&mut self.upstream),
             Source::Neighbor(_) => self.neighbor(source).map(|neighbor| &mut neighbor.backoff),

@@ -203,7 +203,8 @@ impl HttpClient for Http {
         let broken = |error| {
             Error::Other(
                 format!(
-                    "failed to reach the authority: {}",
+                    "{}: {}",
+                    swell_records::certificate::AUTHORITY_UNREACHABLE,
                     client::describe(error, REQUEST_TIMEOUT)
                 )
                 .into(),

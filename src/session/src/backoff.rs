@@ -14,14 +14,14 @@ const WAIT_PART_MIN: f64 = 0.05;
 /// at once: full jitter (Brooker, *Exponential Backoff and Jitter*, 2015). The methods take
 /// `random` from 0 to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Backoff {
+pub struct ReconnectDelay {
     /// Longest wait just after a session was lost.
     pub first: Millis,
     /// Longest wait after any length of outage.
     pub most: Millis,
 }
 
-impl Backoff {
+impl ReconnectDelay {
     /// The bounds for agents. If 50,000 agents lose their sessions at once, they reconnect at
     /// 10,000 per second, or about twice that after an outage of a few seconds. Each is back before
     /// its target counts as lost.
@@ -62,7 +62,7 @@ mod tests {
     use crate::Client;
 
     const SECOND: Duration = Duration::from_secs(1);
-    const AGENT: Backoff = Backoff::AGENT;
+    const AGENT: ReconnectDelay = ReconnectDelay::AGENT;
 
     #[test]
     fn lost_session_is_retried_anywhere_within_the_backoff() {

@@ -19,7 +19,7 @@ mod session;
 mod tests;
 
 pub use self::{
-    backoff::Backoff,
+    backoff::ReconnectDelay,
     credential::Credential,
     enrollment::{JoinError, join},
     error::{SessionError, refusal_text},

@@ -108,7 +108,7 @@ fn assert_withstands(budget: &str, held_min: u64, attack: impl Fn(&Gateway) -> C
     let began = Instant::now();
     let mut attacker = Process(attack(&gateway).spawn().unwrap());
     dev.wait_until("the attack has begun", |_| gateway.metric("budget_used", budget) >= held_min);
-    dev.ok(&["reconfigure", "shop", "-e", "production", "--set", "COLOR=red", "--no-wait"]);
+    dev.ok(&["reconfigure", "shop", "-e", "production", "--set", "COLOR=red", "--detach"]);
 
     let mut peak_disk = 0;
     dev.wait_until("the attack and the canary have ended", |dev| {

@@ -108,8 +108,8 @@ impl Default for Timing {
             retry_most: Millis::from_secs(300),
             fetch_first: Millis::from_secs(1),
             fetch_most: Millis::from_secs(60),
-            session_first: swell_session::Backoff::AGENT.first,
-            session_most: swell_session::Backoff::AGENT.most,
+            session_first: swell_session::ReconnectDelay::AGENT.first,
+            session_most: swell_session::ReconnectDelay::AGENT.most,
         }
     }
 }

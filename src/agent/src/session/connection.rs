@@ -3,16 +3,19 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use tokio::{task::spawn_blocking, 
+use tokio::{
     sync::{mpsc, watch},
+    task::spawn_blocking,
     time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{disk_watch, error::SessionEnd, log_answers::LogAnswers};
-use crate::{delivery::secrets::Secrets, config::options::Timing, context::Context, converge::running};
+use crate::{
+    config::options::Timing, context::Context, converge::running, delivery::secrets::Secrets,
+};
 use swell_records::restore::{Inventory, flags_digest};
-use swell_session::{Backoff, Client, SessionError};
+use swell_session::{Client, ReconnectDelay, SessionError};
 use swell_values::digest::Digest;
 use swell_wire::{
     desired::DesiredTarget,
@@ -79,7 +82,7 @@ pub(crate) async fn keep(
 /// The delay before reconnecting after `error`. `away` is the time without a session so far, and
 /// `random` is in 0..1.
 fn wait_after(error: &SessionEnd, away: Duration, timing: &Timing, random: f64) -> Duration {
-    let backoff = Backoff { first: timing.session_first, most: timing.session_most };
+    let backoff = ReconnectDelay { first: timing.session_first, most: timing.session_most };
     match error {
         SessionEnd::Session(SessionError::Busy { retry_after, .. }) => {
             backoff.after_busy(*retry_after, random)
@@ -140,18 +143,18 @@ async fn one_session(
 
 async fn inventory(context: &Context, desired: Option<DesiredTarget>) -> Inventory {
     let desired = desired.unwrap_or_else(|| running::as_desired(context));
-let mut inventory = desired.inventory(|id| {
+    let mut inventory = desired.inventory(|id| {
         let flags = context.flags.of(&(id.environment.clone(), id.pipeline.clone()))?;
         flags_digest(&flags)
-});
+    });
 
-for (id, held) in &mut inventory.deployments {
-let data = context.data_dir.clone();
-let folder = context.layout().folder(id);
-let secrets = spawn_blocking(move || Secrets::load(&data, &folder)).await;
-held.secrets = secrets.unwrap_or_default().set_at(&held.release);
-}
-inventory
+    for (id, held) in &mut inventory.deployments {
+        let data = context.data_dir.clone();
+        let folder = context.layout().folder(id);
+        let secrets = spawn_blocking(move || Secrets::load(&data, &folder)).await;
+        held.secrets = secrets.unwrap_or_default().set_at(&held.release);
+    }
+    inventory
 }
 
 fn hello(context: &Context, following: Option<&Following>) -> AgentHello {

@@ -86,7 +86,11 @@ const AUTHORITY_HINT: &str = "the servers must reach the authority; if the syste
 
 /// The hint for an order that failed with the message `why`.
 pub fn order_hint(why: &str) -> &'static str {
-    if why.starts_with("failed to reach the authority") { AUTHORITY_HINT } else { ORDER_HINT }
+    if why.starts_with(swell_records::certificate::AUTHORITY_UNREACHABLE) {
+        AUTHORITY_HINT
+    } else {
+        ORDER_HINT
+    }
 }
 
 /// A request for a certificate. Sending it accepts the certificate authority's terms of service.

@@ -72,6 +72,7 @@ pub struct SecretView {
 pub struct SecretEntryView {
     /// Environment whose services get this value. Null for the general value.
     pub environment: Option<String>,
+    #[serde(deserialize_with = "crate::tolerant::read::<SecretScope, _, _>")]
     pub scope: SecretScope,
     /// The versions, newest first. Lists include only the current one.
     pub versions: Vec<SecretVersionView>,

@@ -1,4 +1,4 @@
-//! Builds the list of conditions from what a server finds now and what the leader has recorded.
+//! The API's views of conditions.
 
 use serde::{Deserialize, Serialize};
 use swell_records::{

@@ -64,6 +64,7 @@ pub struct EnvironmentView {
     /// Whether a bake with too few requests pauses the rollout, whatever the pipeline file says.
     pub pause_inconclusive: bool,
     /// Requirements that releases must meet. Missing unless the environment is protected.
+    #[serde(default, deserialize_with = "crate::tolerant::read::<ProtectionView, _, _>")]
     pub protection: Option<ProtectionView>,
     #[serde(default)]
     pub freeze_windows: Vec<FreezeWindowView>,

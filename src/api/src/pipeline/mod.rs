@@ -45,6 +45,7 @@ pub struct PipelineView {
     #[schema(value_type = SourceView)]
     pub source: Open<SourceView>,
     /// Deploy keys and tokens for the source repository and its submodules.
+    #[serde(deserialize_with = "crate::tolerant::read::<GitLoginView, _, _>")]
     pub logins: Vec<GitLoginView>,
     /// Hosted repositories that the pipeline may use as submodules.
     pub submodule_repos: Vec<String>,

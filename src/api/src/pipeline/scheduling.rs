@@ -24,6 +24,7 @@ pub struct SchedulingView {
     /// Labels that a runner must have.
     pub runner_labels: BTreeMap<String, String>,
     /// Schedule for builds without a push.
+    #[serde(default, deserialize_with = "crate::tolerant::read::<CronView, _, _>")]
     pub cron: Option<CronView>,
     /// Time of the next scheduled build. It lies in the past while that build is due but cannot be
     /// requested.

@@ -36,10 +36,9 @@ const JOIN_AGAIN: &str = "remove `identity` from the machine's data directory, a
 /// Identifies the sender of a request by its browser session or token, or else by the TLS key of
 /// its connection. Only a request that would be refused has to wait for newer state.
 pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Principal, Problem> {
-    let peer = request
-        .extensions
-        .get::<Arc<Peer>>()
-        .ok_or_else(|| Problem::internal("a request has no peer"))?;
+    let peer = request.extensions.get::<Arc<Peer>>().ok_or_else(|| {
+        Problem::internal("the server has no record of this request's connection")
+    })?;
     let Parts { headers, uri, method, .. } = request;
     let token = match browser::session_key(headers) {
         Some(key) => {

@@ -51,7 +51,10 @@ pub async fn list(
         || !digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
     {
         let hint = "write the first digits of a digest, in lower case and without `sha256:`";
-        return Err(Problem::invalid(format!("`prefix` is `{digits}`"), hint));
+        return Err(Problem::invalid(
+            format!("`prefix` must be the first hexadecimal digits of a digest, not `{digits}`"),
+            hint,
+        ));
     }
 
     app.read(move |view| {

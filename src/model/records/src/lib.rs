@@ -1,5 +1,5 @@
 //! What the cluster stores, and the commands and events that change it. This layer of the model
-//! defines and reads records. The crate `rules` decides when they change.
+//! defines records and their indexes. The crate `rules` decides when they change.
 //!
 //! Each subject has a module with its records (`state`), its commands (`action`) and the reasons to
 //! refuse them (`rejection`). These modules are shared by all subjects:

@@ -1,5 +1,4 @@
-//! Decides which events people are notified of, combines events into messages, and tracks how far
-//! delivery to each receiver has come. Sending the messages happens outside this crate.
+//! Combines events into notifications. Sending them happens outside this crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 

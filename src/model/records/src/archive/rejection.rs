@@ -28,6 +28,8 @@ pub enum ArchiveRejection {
     #[error("the segments to merge are not the oldest segments of {kind} at level {level}")]
     NotOldest { kind: ArchiveKind, level: u32 },
     /// The merged segment's record count does not match the segments that it replaces.
-    #[error("the merged segment has {found} records, and those that it replaces have {expected}")]
+    #[error(
+        "failed to merge files of the archive: the result has {found} records instead of {expected}"
+    )]
     Count { found: u64, expected: u64 },
 }

@@ -39,7 +39,7 @@ pub enum RefusedStep {
     ChangeCordoned,
     #[error("change targets while a rollback is about to take its place")]
     ChangeBeforeRollback,
-    #[error("record elapsed time")]
+    #[error("record how long its current step has run")]
     Watch,
     /// The elapsed time belongs to an earlier gate or batch, or is less than the recorded time.
     #[error(

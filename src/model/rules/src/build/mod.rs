@@ -4,6 +4,7 @@ pub(crate) mod apply;
 mod assign;
 pub mod assignment;
 pub mod cache;
+mod commit_status;
 pub mod decide;
 pub mod pool;
 pub mod queue;

@@ -108,7 +108,7 @@ pub(super) fn save<T: Tables>(
     build.revision = context.index;
     let before: Option<Build> = context.tables.get(&key(build.id.0))?;
     index::update(context.tables, before.as_ref(), Some(&build))?;
-    swell_records::trigger::status::queue(context.tables, before.as_ref(), &build, context.at)?;
+    super::commit_status::queue(context.tables, before.as_ref(), &build, context.at)?;
     context.tables.put(&build)?;
     if let Some(ended) = before.as_ref().and_then(Build::live_attempt)
         && build.live_attempt().is_none()

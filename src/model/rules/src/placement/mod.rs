@@ -4,6 +4,7 @@
 //! - `pool`, `reported`, `assigned`: what the rules read
 //! - `decide`, with `spread` and `bind`: where instances should run
 //! - `update`, `apply`, `moves`: the commands that change a placement
+//! - `departures`: when a target that leaves may stop its instances
 //! - `outage`, `preview`: what a change would do to running services
 //! - `rollouts`, `restored`: what rollouts and restores ask of a placement
 
