@@ -77,7 +77,7 @@ fn deploy_app(services: &[&str]) -> Dev {
             .to_owned();
     for service in services {
         file += &format!(
-            "[service.{service}]\nports.http = 'auto'\nhealth = {{ min_healthy = '500ms' }}\n\
+            "[service.{service}]\nports.http = 'auto'\nhealth = {{ port = 'http', min_healthy = '500ms' }}\n\
              command = ['/usr/bin/python3', 'app.py', '{service}', '${{address}}', '${{port.http}}']\n"
         );
     }

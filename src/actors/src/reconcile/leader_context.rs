@@ -87,6 +87,12 @@ pub(crate) struct LeaderContext {
     applied: watch::Sender<u64>,
 }
 
+/// The targets whose agents are connected, and those that were declared lost.
+pub struct TargetPresence {
+    pub connected: RoaringBitmap,
+    pub lost: RoaringBitmap,
+}
+
 impl LeaderContext {
     /// Creates the context, and starts the threads for its reconcilers.
     pub fn start(arguments: LeaderArguments) -> std::io::Result<Self> {
@@ -141,10 +147,13 @@ impl LeaderContext {
     /// Returns the connected and the lost targets, and a view of state that is at least as new. The
     /// order matters: a target counts as connected once its reports are applied, and an older view
     /// may lack those reports.
-    pub fn presence_and_view(&self) -> ((RoaringBitmap, RoaringBitmap), View) {
+    pub fn presence_and_view(&self) -> (TargetPresence, View) {
         let presence = {
             let projections = self.projections();
-            (projections.presence.connected().clone(), projections.presence.lost().clone())
+            TargetPresence {
+                connected: projections.presence.connected().clone(),
+                lost: projections.presence.lost().clone(),
+            }
         };
         (presence, self.node.view())
     }

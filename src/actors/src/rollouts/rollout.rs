@@ -7,10 +7,9 @@ mod gates;
 
 use std::time::Duration;
 
-use roaring::RoaringBitmap;
-
 use self::checks::{Checks, READ_EVERY};
 use crate::{
+    reconcile::leader_context::TargetPresence,
     reconcile::{
         leader_context::LeaderContext,
         reconciler::{ReconcileError, Reconciler, Requeue},
@@ -101,7 +100,7 @@ impl RolloutReconciler {
     fn step_unless_cooling<T: ReadTables>(
         &mut self,
         tables: &T,
-        presence: (RoaringBitmap, RoaringBitmap),
+        presence: TargetPresence,
         now: Millis,
         led_for: Millis,
     ) -> Result<Step, TablesError> {
@@ -126,17 +125,17 @@ impl RolloutReconciler {
     }
 
     /// Decides the next step. `now` is from a monotonic clock, and `led_for` is how long this
-    /// server has been the leader. `presence` holds the connected and the lost targets.
+    /// server has been the leader.
     fn step<T: ReadTables>(
         &mut self,
         tables: &T,
         rollout: &Rollout,
-        presence: (RoaringBitmap, RoaringBitmap),
+        presence: TargetPresence,
         now: Millis,
         led_for: Millis,
     ) -> Result<Step, TablesError> {
         let elapsed = self.clock.elapsed(rollout, now);
-        let (connected, lost) = presence;
+        let TargetPresence { connected, lost } = presence;
         let seen = Conditions::with_presence(tables, rollout, connected, lost, elapsed)?;
         let mut decision = next(tables, rollout, &seen)?;
         if let Some(action) = decision.action.take() {
@@ -232,6 +231,7 @@ impl Reconciler for RolloutReconciler {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use roaring::RoaringBitmap;
     use swell_records::{
         fleet::{FleetAction, connected, lost, observation::Progress},
         rollout::{Purpose, Verdict},
@@ -252,7 +252,10 @@ mod tests {
         while now < HOUR {
             let tables = CountedReads::new(&world.tables);
             let rollout = Rollout::load(&tables, id).unwrap().unwrap();
-            let presence = (connected(&world.tables).unwrap(), lost(&world.tables).unwrap());
+            let presence = TargetPresence {
+                connected: connected(&world.tables).unwrap(),
+                lost: lost(&world.tables).unwrap(),
+            };
             let step = reconciler.step(&tables, &rollout, presence, now, HOUR).unwrap();
             reads += if has_waited { tables.reads() } else { 0 };
             match step {
@@ -294,7 +297,7 @@ mod tests {
 
         // The reconciler first leaves the canary out.
         let mut left_out = RolloutReconciler::new(id);
-        let presence = (RoaringBitmap::new(), world.members());
+        let presence = TargetPresence { connected: RoaringBitmap::new(), lost: world.members() };
         let step =
             left_out.step(&world.tables, &world.rollout(id), presence, Millis(0), HOUR).unwrap();
         let Step::Propose(action) = step else { panic!("{step:?}") };
@@ -313,7 +316,8 @@ mod tests {
         let mut reconciler = RolloutReconciler::new(id);
         let mut at = |world: &World, millis| {
             let tables = CountedReads::new(&world.tables);
-            let presence = (world.members(), RoaringBitmap::new());
+            let presence =
+                TargetPresence { connected: world.members(), lost: RoaringBitmap::new() };
             let step =
                 reconciler.step_unless_cooling(&tables, presence, Millis(millis), HOUR).unwrap();
             (step, tables.reads())
@@ -348,7 +352,8 @@ mod tests {
 
         let mut reconciler = RolloutReconciler::new(id);
         let mut at = |world: &World, secs| {
-            let presence = (world.members(), RoaringBitmap::new());
+            let presence =
+                TargetPresence { connected: world.members(), lost: RoaringBitmap::new() };
             reconciler
                 .step(&world.tables, &world.rollout(id), presence, Millis::from_secs(secs), HOUR)
                 .unwrap()

@@ -13,34 +13,43 @@ use super::{
     outgoing::{Outgoing, OutgoingBody},
     upstream::Upstream,
 };
-use crate::{clock::now_ms, instances::pools::Pools, protocol::headers};
+use crate::{
+    clock::now_ms,
+    instances::retry::Failure,
+    instances::{balance::Choice, pools::Pools},
+    protocol::headers,
+};
 
 /// The most instances that are asked on behalf of one request.
 const ATTEMPTS_MAX: usize = 3;
 
 /// Asks an instance, unless its answer is already known. Any gRPC status counts, so the service
-/// need not implement the method.
-pub async fn speaks_grpc(upstream: &Upstream, pools: &Pools) -> bool {
+/// need not implement the method. Returns `None` if no instance can be reached.
+pub async fn speaks_grpc(upstream: &Upstream, pools: &Pools) -> Option<bool> {
+    let mut verdict = None;
     let mut tried = Vec::new();
     while tried.len() < ATTEMPTS_MAX
-        && let Some(candidate) = pools.pick(pools.settled(), &tried, now_ms())
+        && let Some(candidate) =
+            pools.pick(pools.settled(), Choice { tried: &tried, affinity: None, now_ms: now_ms() })
     {
         let endpoint = &candidate.endpoint;
         if let Some(is_spoken) = endpoint.speaks_grpc() {
-            return is_spoken;
+            return Some(is_spoken);
         }
 
         match upstream.send(endpoint, &mut health_check(), Instant::now()).await {
             Ok(response) if !response.status().is_server_error() => {
                 let is_spoken = headers::is_grpc(response.headers());
                 endpoint.note_grpc(is_spoken);
-                return is_spoken;
+                return Some(is_spoken);
             }
-            _ if endpoint.speaks_only_http1() == Some(true) => return false,
-            _ => tried.push(endpoint.address),
+            Err(Failure::NotConnected | Failure::TimedOut) => {}
+            _ if endpoint.speaks_only_http1() == Some(true) => return Some(false),
+            _ => verdict = Some(false),
         }
+        tried.push(endpoint.address);
     }
-    false
+    verdict
 }
 
 fn health_check() -> Outgoing {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{
-    Request,
+    Request, StatusCode,
     body::{Body, Frame, Incoming},
     header::{self, HeaderValue},
 };
@@ -51,12 +51,11 @@ pub async fn receive(
         return Ok(());
     }
 
-    let proxy = exchange.proxy;
-    let limits = &proxy.limits;
+    let limits = &exchange.proxy.limits;
     let has_length = body.size_hint().exact().is_some();
     // The futures are boxed, so that requests without a body need not move them.
     let is_streamed = !service.proxy.buffering
-        || outgoing.is_grpc && Box::pin(speaks_grpc(&proxy.upstream, &service.pools)).await;
+        || outgoing.is_grpc && Box::pin(is_grpc_service(exchange, service)).await?;
     outgoing.body = if is_streamed {
         OutgoingBody::Streamed(ClientBody::new(body, limits.request_body_max.0, limits.idle()))
     } else {
@@ -68,6 +67,19 @@ pub async fn receive(
         declare_framing(outgoing);
     }
     Ok(())
+}
+
+/// Fails if the service is down, because buffering a stream would keep its client waiting.
+async fn is_grpc_service(
+    exchange: &Exchange<'_>,
+    service: &LiveService,
+) -> Result<bool, OwnAnswer> {
+    speaks_grpc(&exchange.proxy.upstream, &service.pools).await.ok_or_else(|| {
+        let key = &service.key;
+        exchange.proxy.meters.unserved(key);
+        let detail = format!("no instance of {key} could be reached; try again in a second");
+        OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail)
+    })
 }
 
 /// Prefers a length to chunks, which many WSGI and PHP applications read as an empty body.
