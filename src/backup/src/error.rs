@@ -64,7 +64,7 @@ pub enum BackupError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    #[error("reading or writing the backup was interrupted")]
+    #[error("failed to finish reading or writing the backup")]
     Interrupted(#[from] tokio::task::JoinError),
 }
 

@@ -101,7 +101,7 @@ pub(crate) enum SweepError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The process is ending.
-    #[error("reading the cluster's state was interrupted: {0}")]
+    #[error("failed to finish reading the cluster's state: {0}")]
     Ending(#[from] tokio::task::JoinError),
 }
 

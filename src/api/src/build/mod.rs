@@ -173,6 +173,7 @@ pub struct FailureView {
 }
 
 impl AttemptView {
+    /// The view of one attempt of `build`.
     pub fn of(build: &Build, attempt: &Attempt) -> Self {
         Self {
             number: attempt.number,
@@ -218,6 +219,7 @@ fn outcome(end: &AttemptEnd) -> AttemptOutcome {
     }
 }
 
+/// Why an attempt failed or was lost. `None` if it runs, succeeded or was canceled.
 pub fn failure(build: &Build, attempt: &Attempt) -> Option<FailureView> {
     match attempt.end.as_ref()? {
         AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => {

@@ -226,6 +226,7 @@ impl Counts {
         }
     }
 
+    /// Counts the targets of `within` by their state in the rollout.
     pub fn of(rollout: &Rollout, within: &RoaringBitmap) -> Self {
         let sets = &rollout.sets;
         let changed = &sets.changed & within;

@@ -69,6 +69,7 @@ impl Topic {
         Self::Condition,
     ];
 
+    /// The topics that an event belongs to. Most events have none.
     pub fn of(event: &Event) -> &'static [Self] {
         let says = |key, wanted: &str| event.data.get(&key).is_some_and(|value| value == wanted);
         let counts = |key| event.data.get(&key).is_some_and(|count| count != "0");

@@ -115,6 +115,7 @@ impl EgressLedger {
         }
     }
 
+    /// Cuts a ledger that a runner reported down to the limits of a stored one.
     pub fn bound(&mut self) {
         let reported = std::mem::take(self);
         self.merge(reported);

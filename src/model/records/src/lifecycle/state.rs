@@ -28,6 +28,7 @@ impl Cleanup {
         }))
     }
 
+    /// The key of the cleanup of `subject`.
     pub fn key_of(subject: &Subject) -> Key {
         key(subject.to_string().as_str())
     }
@@ -51,6 +52,7 @@ pub struct Successor {
 }
 
 impl Successor {
+    /// The id that a release has in the successor.
     pub fn release(&self, id: &ReleaseId) -> ReleaseId {
         ReleaseId { pipeline: self.name.clone(), number: id.number + self.shift }
     }

@@ -22,8 +22,8 @@ pub enum PlacementRejection {
     DataNotSelected { deployment: DeploymentId, service: ServiceName, target: TargetName },
     /// A lower count keeps the oldest instances, even if they are away.
     #[error(
-        "scaling down {0} would stop an instance that has data, and keep an older instance whose \
-         target is unavailable"
+        "cannot scale down {0}: that would stop an instance that has data, and keep an older \
+         instance whose target is unavailable"
     )]
     KeepsAbsent(ServiceName),
     #[error("service {service} has not stopped on {target}")]

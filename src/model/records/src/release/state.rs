@@ -62,6 +62,7 @@ pub struct ArtifactByPipeline {
 }
 
 impl ArtifactByPipeline {
+    /// The index entry of an artifact.
     pub fn of(artifact: &Artifact) -> Self {
         Self { pipeline: artifact.pipeline.clone(), digest: artifact.digest }
     }

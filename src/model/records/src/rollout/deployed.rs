@@ -5,6 +5,7 @@ use swell_values::ids::{EnvironmentName, PipelineName};
 use super::{Deployment, DeploymentByPipeline, deployment_key};
 use crate::tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key};
 
+/// The deployments of an environment, up to [`SCAN_RECORDS_MAX`].
 pub fn deployments_in<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,

@@ -51,6 +51,7 @@ pub struct RolloutCounts {
 }
 
 impl RolloutCounts {
+    /// Counts the targets in each set, and in the overlaps with the reverted targets.
     pub fn of(sets: &TargetSets) -> Self {
         Self {
             changed: sets.changed.len(),

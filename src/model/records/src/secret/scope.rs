@@ -49,6 +49,7 @@ pub struct Scope {
 }
 
 impl Scope {
+    /// Checks that `consumer` may read the secret. The error says why it may not.
     pub fn check(&self, consumer: Consumer<'_>) -> Result<(), Withheld> {
         let (pipeline, is_of_branch, is_allowed, otherwise) = match consumer {
             Consumer::Server(Purpose::Administration) => return Ok(()),

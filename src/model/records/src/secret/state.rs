@@ -61,6 +61,7 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// The versions that are not revoked.
     pub fn usable(&self) -> impl Iterator<Item = &Version> {
         self.versions.iter().filter(|version| version.revoked_at.is_none())
     }
@@ -110,6 +111,7 @@ pub struct SealedValue {
 }
 
 impl SealedValue {
+    /// The key of one version of a secret.
     pub fn key_of(name: &SecretName, version: u32) -> Key {
         key(name.as_str()).then(version)
     }
@@ -143,6 +145,7 @@ impl ReleaseSecrets {
         Ok(tables.get(&release_key(release))?.unwrap_or_else(empty))
     }
 
+    /// The version of a secret that the release is pinned to in an environment, if any.
     pub fn pinned(&self, environment: &EnvironmentName, name: &SecretName) -> Option<u32> {
         self.pins.get(environment)?.get(name).copied()
     }

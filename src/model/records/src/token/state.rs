@@ -144,10 +144,12 @@ impl Token {
         self.is_outlived(Millis(uptime.0.saturating_sub(grace.0)))
     }
 
+    /// This token's entry in the index of names.
     pub fn by_name(&self) -> TokenByName {
         TokenByName { name: self.grant.name.clone(), token: self.id() }
     }
 
+    /// This token's entry in the index of expiry times. A key expires by the cluster's uptime.
     pub fn by_expiry(&self) -> TokenByExpiry {
         let (group, expires_at) = match self.credential {
             Credential::Secret if self.grant.role.is_person() => {
@@ -205,6 +207,7 @@ pub struct TokenByExpiry {
 }
 
 impl TokenByExpiry {
+    /// The key prefix of all entries of a group.
     pub fn prefix(group: ExpiryGroup) -> Key {
         key(group as u64)
     }

@@ -150,6 +150,7 @@ impl CacheOutcome {
     /// Maximum length of the reported path, in characters.
     const PATH_CHARS_MAX: usize = 80;
 
+    /// Shortens the path that a runner reported, and removes its control characters.
     pub fn bound(&mut self) {
         self.path =
             self.path.chars().filter(|c| !c.is_control()).take(Self::PATH_CHARS_MAX).collect();

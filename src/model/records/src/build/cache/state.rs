@@ -101,6 +101,7 @@ pub struct CacheByUse {
 }
 
 impl CacheByUse {
+    /// The key of the cache that this index entry points to.
     pub fn cache_key(&self) -> Key {
         family_key(&self.pipeline, &self.scope, self.key.family).then(self.key.files.hex().as_str())
     }
@@ -135,6 +136,7 @@ impl CacheTotals {
         Ok(tables.get(&Self::default().key())?.unwrap_or_default())
     }
 
+    /// Loads the totals, applies `change`, and stores them.
     pub fn change(
         tables: &mut impl Tables,
         change: impl FnOnce(&mut Self),
