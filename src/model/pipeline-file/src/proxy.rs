@@ -22,9 +22,10 @@ pub struct ProxySettings {
     /// Whether the gateway buffers request and response bodies, so that a slow client cannot occupy
     /// a worker. Turn it off if the service must read an upload while it arrives.
     pub buffering: bool,
-    /// Globs for the paths of files whose name changes with their content, such as `["/assets/**"]`.
-    /// If one release lacks such a file, the gateway asks the other running release. An empty list
-    /// turns this off. Default: scripts, style sheets, fonts and wasm with a hash in their path.
+    /// Globs for the paths of files whose name changes with their content, such as
+    /// `["/assets/**"]`. If one release lacks such a file, the gateway asks the other running
+    /// release. An empty list turns this off. Default: scripts, style sheets, fonts and wasm with a
+    /// hash in their path.
     #[schemars(with = "Vec<String>")]
     pub assets: Option<Vec<String>>,
     /// Whether all requests of a user go to the same instance. Socket.IO needs this, and so do

@@ -187,7 +187,8 @@ impl DesiredRelease {
         for (name, settings) in &release.file.service {
             let settings = Service {
                 env: release.file.env_of(name, environment),
-                // Only gateways need these. An older agent would drop them, and compute another hash.
+                // Only gateways need these. An older agent would drop them, and compute another
+                // hash.
                 proxy: Default::default(),
                 ..settings.clone()
             };
