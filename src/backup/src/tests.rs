@@ -105,10 +105,10 @@ fn file_that_was_forged_with_the_public_key_is_refused_within_bounds() {
     let endless_header = [&b"age-encryption.org/v1\n-> "[..], &vec![b'a'; 1 << 20]].concat();
     for (said, expected) in [
         (forged(&changed), "do not match its manifest"),
-        (forged(&[&whole[..], b"x"].concat()), "follows its manifest"),
+        (forged(&[&whole[..], b"x"].concat()), "data after the manifest"),
         (
             forged(&[&MAGIC[..], b"\x06.point\xff\xff\xff\xff"].concat()),
-            "a frame has 4294967295 bytes",
+            "a frame has an invalid size of 4294967295 bytes",
         ),
         (forged(&[&MAGIC[..], b"\x06../etc"].concat()), "does not know"),
         (

@@ -176,9 +176,9 @@ fn restarting(seen: &Seen) -> Reply {
         "/v1/runners/r1/edit" | "/v1/runners/r1" => {
             json!({ "state": if is_over { "drained" } else { "draining" } })
         }
-        "/v1/restarts" => json!({ "restart": { "state": "restarting" } }),
+        "/v1/restarts" => json!({ "pipeline": "shop", "restart": { "state": "restarting" } }),
         "/v1/deployments" => {
-            json!({ "items": [{ "restart": { "state": if is_over { "restarted" } else { "restarting" } } }] })
+            json!({ "items": [{ "pipeline": "shop", "restart": { "state": if is_over { "restarted" } else { "restarting" } } }] })
         }
         "/v1/overview" => overview(
             &json!([{ "pipeline": "shop", "restart": { "state": if is_over { "restarted" } else { "restarting" } } }]),
