@@ -383,6 +383,10 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
             targets(old)
         ),
         Evidence::Maintenance => judgment::MAINTENANCE.to_owned(),
+        Evidence::TimedOutUnderLoad { failed } => format!(
+            "probes timed out on {} under the full traffic, which may be overload",
+            targets(failed)
+        ),
         Evidence::GatewaysSilent { names, count } => judgment::silent_gateways(names, *count),
         Evidence::Http { path, requests, failed, success, last_failure } => judgment::http(
             path,

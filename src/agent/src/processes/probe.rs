@@ -25,6 +25,7 @@ use tokio::{
 use super::launch::Launch;
 use crate::state::journal::Instance;
 use swell_pipeline_file::Probe;
+use swell_records::fleet::observation::PROBE_TIMED_OUT;
 use swell_sandbox::runtime::ShimRuntime;
 use swell_values::service::ServiceKey;
 
@@ -91,13 +92,13 @@ impl Question {
             Question::Tcp(address) => match timeout(limit, TcpStream::connect(address)).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(error)) => Err(format!("connecting to {address}: {error}")),
-                Err(_) => Err(format!("connecting to {address}: no answer within {limit:?}")),
+                Err(_) => Err(format!("connecting to {address}: {PROBE_TIMED_OUT} {limit:?}")),
             },
             Question::Http { address, host, path } => {
                 match timeout(limit, visit(*address, host, path)).await {
                     Ok(answer) => answer,
                     Err(_) => {
-                        Err(format!("GET http://{address}{path}: no answer within {limit:?}"))
+                        Err(format!("GET http://{address}{path}: {PROBE_TIMED_OUT} {limit:?}"))
                     }
                 }
             }

@@ -53,7 +53,9 @@ impl EvidenceView {
             Evidence::Baked { healthy, changed, duration } => {
                 Self::Baked { healthy, changed, duration_ms: duration.0 }
             }
-            Evidence::TooManyFailures { failed, .. } | Evidence::NoneHealthy { failed, .. } => {
+            Evidence::TooManyFailures { failed, .. }
+            | Evidence::NoneHealthy { failed, .. }
+            | Evidence::TimedOutUnderLoad { failed } => {
                 Self::TargetsFailed { failed: failed.into() }
             }
             Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
@@ -65,7 +67,9 @@ impl EvidenceView {
             Evidence::Task { run, name, .. } => {
                 Self::Task { run: run.map(|run| run.to_string()), name }
             }
-Evidence::BothReleasesFail { service, old } => Self::BothReleasesFail { service: service.to_string(), old: old.into() },
+            Evidence::BothReleasesFail { service, old } => {
+                Self::BothReleasesFail { service: service.to_string(), old: old.into() }
+            }
             Evidence::Promoted { by, .. } => Self::Promoted { by: by.to_string() },
             Evidence::Traffic(traffic) => {
                 Self::Traffic { watched_ms: traffic.watched.0, shadow: traffic.is_shadow }

@@ -264,6 +264,9 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
             "run `swell maintenance off {} -e {}` before you resume; `swell deploy --now` needs no users",
             rollout.pipeline, rollout.environment
         ),
+        Evidence::TimedOutUnderLoad { .. } => {
+            "abort if the old release copes with the same traffic; otherwise resume once the overload is over".to_owned()
+        }
         Evidence::GatewaysSilent { .. } => {
             "start or reconnect the gateway, or remove it with `swell gateway rm NAME`; after a minute away, a bake can pass without it"
                 .to_owned()

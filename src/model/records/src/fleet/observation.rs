@@ -186,7 +186,15 @@ pub const FAILURE_OUTPUT_BYTES_MAX: usize = 4 << 10;
 /// 32 instances each.
 const INSTANCES_MAX: usize = 4096;
 
+/// The words with which an agent says that a probe timed out.
+pub const PROBE_TIMED_OUT: &str = "no answer within";
+
 impl TargetFailure {
+    /// Whether the process runs, and its last probe timed out.
+    pub fn is_timeout(&self) -> bool {
+        self.exit.is_none() && self.probe.as_ref().is_some_and(|it| it.contains(PROBE_TIMED_OUT))
+    }
+
     fn bounded(self) -> Self {
         let short = |text: String| cut(&text, FAILURE_TEXT_BYTES_MAX);
         Self {

@@ -195,6 +195,9 @@ pub enum Evidence {
     UnavailabilityExhausted { unchanged: TargetSample, unavailable: TargetSample },
     /// A service of the new release fails, but the old release fails its probes too, on `old`.
     BothReleasesFail { service: ServiceName, old: TargetSample },
+    /// The probes of these targets timed out while the new release had all traffic. The idle old
+    /// release does not show whether it could carry the load.
+    TimedOutUnderLoad { failed: TargetSample },
     /// A person promoted the rollout.
     Promoted { by: Principal, why: Option<String> },
     /// What the judge found in users' requests.

@@ -5,11 +5,12 @@
 use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
+use swell_analysis::Weight;
 use swell_pipeline_file::{Service, Start};
 use swell_records::{
     fleet::{
         connected_of, members,
-        observation::{InstanceObserved, Observation, observation_key},
+        observation::{InstanceObserved, Observation, Progress, TargetFailure, observation_key},
     },
     release::{Release, release_key},
     rollout::{Evidence, Purpose, Rollout, TargetSample, Verdict},
@@ -31,13 +32,37 @@ pub(super) fn verdict_on_failure<T: ReadTables>(
 ) -> Result<(Verdict, Evidence), TablesError> {
     let would_roll_back = rollout.purpose == Purpose::Deploy && !rollout.settings.irreversible;
     // A fuse blows only while the old release answers.
-    if would_roll_back
-        && !matches!(evidence, Evidence::Fuse(_))
-        && let Some(shared) = shared_failure(tables, rollout)?
-    {
-        return Ok((Verdict::Suspect, shared));
+    if !would_roll_back || matches!(evidence, Evidence::Fuse(_)) {
+        return Ok((Verdict::Fail, evidence));
     }
-    Ok((Verdict::Fail, evidence))
+
+    let doubt = shared_failure(tables, rollout)?.or(possible_overload(tables, rollout)?);
+    Ok(match doubt {
+        Some(doubt) => (Verdict::Suspect, doubt),
+        None => (Verdict::Fail, evidence),
+    })
+}
+
+/// The evidence that the new release only timed out, and had all traffic, as after a blue-green
+/// switch. The old release cannot share an overload while it is idle.
+fn possible_overload<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+) -> Result<Option<Evidence>, TablesError> {
+    let failed = &rollout.sets.failed;
+    let has_all_traffic = rollout.present_step().is_some_and(|step| step.weight == Weight::ALL);
+    if !has_all_traffic || failed.is_empty() {
+        return Ok(None);
+    }
+
+    let timed_out = |Observation { report, .. }: &Observation| {
+        report.progress == Progress::Unhealthy
+            && report.failure.as_ref().is_some_and(TargetFailure::is_timeout)
+    };
+    if !sample(tables, rollout, failed)?.iter().all(timed_out) {
+        return Ok(None);
+    }
+    Ok(Some(Evidence::TimedOutUnderLoad { failed: TargetSample::of(tables, failed)? }))
 }
 
 /// The evidence that every service which fails in the new release also fails in the old one.

@@ -1,7 +1,10 @@
 //! Tests what a rollout does when the old release fails too.
 
 use swell_records::{
-    fleet::observation::{InstanceObserved, InstanceState, Observation, Progress, Report, observation_key},
+    fleet::observation::{
+        InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure,
+        observation_key,
+    },
     rollout::{Purpose, RolloutAction, Verdict},
 };
 use swell_values::{ids::RolloutId, testing::name};
@@ -10,7 +13,8 @@ use crate::testing::{FILE, World};
 
 /// Changes the last report of `target`, whose instances of `web` now fail their probes.
 fn fail_probe(world: &mut World, target: u32, change: impl FnOnce(&mut Report)) {
-    let Observation { mut report, .. } = world.get(observation_key(&name("shop/production"), target));
+    let Observation { mut report, .. } =
+        world.get(observation_key(&name("shop/production"), target));
     change(&mut report);
     for instance in &mut report.instances {
         instance.fails_probe = instance.service.as_str() == "web";
@@ -69,4 +73,34 @@ fn release_that_has_replaced_the_database_of_the_old_one_is_rolled_back() {
     let database = "[service.db]\ncommand = ['db']\ndata = ['rows']\nports.sql = 5432";
     let (mut world, id) = outage(&format!("{FILE}{database}"), 4, 3);
     assert_eq!(world.drive(id), "rolled-back");
+}
+
+#[test]
+fn timeouts_pause_a_release_only_while_the_old_one_is_idle() {
+    let blue_green = FILE.replace(r#"waves = [1, "50%", "100%"]"#, "strategy = 'blue-green'");
+    for (file, probe, end) in [
+        (blue_green.as_str(), "no answer within 1s", "paused"),
+        (blue_green.as_str(), "answered 500", "rolled-back"),
+        (FILE, "no answer within 1s", "rolled-back"),
+    ] {
+        let (mut world, file) = World::with_fleet(1, file);
+        world.deployed(1, &file);
+        let new = world.release(2, &file);
+        let id = world.start(&new, Purpose::Deploy).unwrap();
+        assert_eq!(world.drive(id), "checks");
+
+        fail_probe(&mut world, 0, |report| {
+            report.progress = Progress::Unhealthy;
+            report.failure = Some(TargetFailure {
+                service: Some(name("web")),
+                reason: String::new(),
+                hint: String::new(),
+                exit: None,
+                probe: Some(probe.to_owned()),
+                output: String::new(),
+                output_blob: None,
+            });
+        });
+        assert_eq!(world.drive(id), end, "{probe}");
+    }
 }

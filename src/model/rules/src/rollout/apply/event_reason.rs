@@ -69,9 +69,14 @@ impl EventReason for Evidence {
                     .data(DataKey::Traffic, traffic.weight);
                 event.data(DataKey::Requests, new.requests).data(DataKey::Failed, new.errors);
             }
-Evidence::BothReleasesFail { service, .. } => {
-event.data(DataKey::Reason, "both-releases-fail").data(DataKey::Service, service);
-}
+            Evidence::BothReleasesFail { service, .. } => {
+                event.data(DataKey::Reason, "both-releases-fail").data(DataKey::Service, service);
+            }
+            Evidence::TimedOutUnderLoad { failed } => {
+                event
+                    .data(DataKey::Reason, "timed-out-under-load")
+                    .data(DataKey::Failed, failed.count);
+            }
             Evidence::Fuse(fuse) => {
                 event
                     .data(DataKey::Reason, "fuse-blown")
