@@ -134,23 +134,18 @@ impl Claim {
         remains
     }
 
-    /// Grows to `amount` only if a quarter of the budget stays free, and returns whether it did.
-    /// It evicts no other claim, but a heavy client that finds no room loses this one.
+    /// Like [`Self::resize`], for a holder that can do without. It leaves a quarter of the budget
+    /// free, unless a heavy client is there to give way. Returns whether the claim has that size.
     pub fn grow_if_spare(&self, amount: u64) -> bool {
-        let mut claims = lock(&self.budget.claims);
-        let Some(mut entry) = claims.remove(self.id) else { return false };
-        let fits = amount <= entry.share.amount
-            || claims.ledger.used() + amount <= self.budget.limit / 4 * 3;
+        let claims = lock(&self.budget.claims);
+        let Some(entry) = claims.by_id.get(&self.id) else { return false };
+        let growth = amount.saturating_sub(entry.share.amount);
+        let may_grow = growth == 0
+            || claims.ledger.used() + growth <= self.budget.limit / 4 * 3
+            || claims.ledger.has_heavy_client();
+        drop(claims);
 
-        if fits {
-            entry.share.amount = amount;
-        } else if claims.ledger.is_heavy(entry.owner.client) {
-            drop(claims);
-            self.budget.evict(&entry);
-            return false;
-        }
-        claims.insert(entry);
-        fits
+        may_grow && self.resize(amount)
     }
 
     /// Counts the claim against another owner.

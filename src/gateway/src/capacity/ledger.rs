@@ -111,6 +111,7 @@ impl Ranking {
 pub struct Ledger {
     limit: u64,
     all: Ranking,
+    without_service: BTreeSet<Share>,
     by_service: HashMap<ServiceKey, Ranking>,
     services_by_total: BTreeSet<(u64, ServiceKey)>,
 }
@@ -128,11 +129,15 @@ impl Ledger {
     /// Adds a share, even beyond the limit.
     pub fn add(&mut self, owner: &Owner, share: Share) {
         self.change(owner, |ranking| ranking.add(owner.client, share));
+        if owner.service.is_none() {
+            self.without_service.insert(share);
+        }
     }
 
     /// Removes a share that was added with the same values.
     pub fn remove(&mut self, owner: &Owner, share: Share) {
         self.change(owner, |ranking| ranking.remove(owner.client, share));
+        self.without_service.remove(&share);
     }
 
     fn change(&mut self, owner: &Owner, change: impl Fn(&mut Ranking)) {
@@ -149,23 +154,24 @@ impl Ledger {
         }
     }
 
-    /// Whether `client` holds so much that it gives way before any service does.
-    pub fn is_heavy(&self, client: Client) -> bool {
-        let holding = self.all.holdings.get(&client);
-        holding.is_some_and(|holding| holding.total > self.limit / HEAVY_PARTS)
+    /// Whether a client holds so much that it gives way before any service does.
+    pub fn has_heavy_client(&self) -> bool {
+        self.all.ranks.last().is_some_and(|top| top.total > self.limit / HEAVY_PARTS)
     }
 
     /// The id of the share that must give way, or `None` within the limit.
     ///
     /// It is the largest share of the client that holds the most. If no client is heavy and one
-    /// service holds more than half, only that service's clients are considered.
+    /// service holds more than half, only that service's clients are considered. That exception
+    /// protects other services, so it spares no share without a service.
     pub fn next_to_evict(&self) -> Option<u64> {
         if self.used() <= self.limit {
             return None;
         }
 
         let mut top = self.all.ranks.last()?;
-        if top.total <= self.limit / HEAVY_PARTS
+        if !self.has_heavy_client()
+            && !self.without_service.contains(&top.largest)
             && let Some((total, service)) = self.services_by_total.last()
             && *total > self.limit / 2
         {
@@ -222,6 +228,15 @@ mod tests {
         ledger.add(&owner(99, "api"), share(98, 7));
         ledger.add(&Owner { service: None, ..owner(99, "api") }, share(99, 7));
         assert_eq!(ledger.next_to_evict(), Some(98));
+    }
+
+    #[test]
+    fn silent_connections_of_a_few_addresses_give_way_before_users() {
+        let mut ledger = crowded();
+        for host in 96..=99 {
+            ledger.add(&Owner { service: None, ..owner(host, "web") }, share(host.into(), 3));
+        }
+        assert_eq!(ledger.next_to_evict(), Some(96));
     }
 
     #[test]

@@ -28,6 +28,7 @@ pub struct Slot {
     owner: Mutex<Owner>,
     owner_changed: Notify,
     claim: OnceLock<Claim>,
+    memory: OnceLock<Claim>,
     evicted: CancellationToken,
 }
 
@@ -38,6 +39,7 @@ impl Slot {
             owner: Mutex::new(Owner { client: client.into(), service: None }),
             owner_changed: Notify::new(),
             claim: OnceLock::new(),
+            memory: OnceLock::new(),
             evicted: CancellationToken::new(),
         })
     }
@@ -64,6 +66,12 @@ impl Slot {
         }
         let holder = Arc::downgrade(self);
         self.claim.get_or_init(|| budget.claim(self.owner(), holder)).resize(1);
+    }
+
+    /// Also holds `bytes` of `memory`, until the slot ends.
+    pub fn charge_memory(self: &Arc<Self>, memory: &Arc<Budget>, bytes: u64) {
+        let holder = Arc::downgrade(self);
+        self.memory.get_or_init(|| memory.claim(self.owner(), holder)).resize(bytes);
     }
 
     /// Runs `work` while the slot counts in `budget`. Returns `None` if the slot is evicted first.

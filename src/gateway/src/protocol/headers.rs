@@ -231,14 +231,10 @@ pub fn prepare_request(
     host: Option<&Host>,
 ) {
     strip_hop_by_hop(headers);
-    // Drop `Expect`, because the gateway answers `100-continue` itself when it begins to read the
-    // body. Drop the nonstandard `Proxy`, because CGI turns it into `HTTP_PROXY`, through which a
-    // service would send its own requests (httpoxy). Drop the names with underscores, because
-    // WSGI would mistake them for the framing fields or the request id.
     let is_dropped = |name: &&HeaderName| {
-        matches!(name.as_str(), "expect" | "proxy" | "transfer_encoding" | "content_length")
-            || matches!(name.as_str(), "x_request_id" | "x-request_id" | "x_request-id")
+        is_never_forwarded(name)
             || !peer.is_trusted && is_of_a_proxy(name)
+            || **name == header::TRAILER && announces_forbidden_trailer(headers)
     };
     for name in headers.keys().filter(is_dropped).cloned().collect::<Vec<_>>() {
         headers.remove(name);
@@ -263,13 +259,29 @@ pub fn prepare_request(
     }
 }
 
-/// Replaces the addresses in a trusted proxy's forwarding fields with `client`. Proxies pass on the
-/// fields that they do not set themselves, so any other address may be forged.
+/// The gateway answers `Expect` itself when it begins to read the body. CGI turns `Proxy` into
+/// `HTTP_PROXY`, through which a service would send its own requests (httpoxy). WSGI servers mistake
+/// the names with underscores for their own variables.
+fn is_never_forwarded(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "expect" | "proxy" | "transfer_encoding" | "content_length" | "script_name" | "path_info"
+    )
+}
+
+/// Some servers merge trailers into the headers. Without `Trailer`, no trailer is sent to them.
+fn announces_forbidden_trailer(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all(header::TRAILER).into_iter();
+    lines
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b','))
+        .filter_map(|name| HeaderName::from_bytes(name.trim_ascii()).ok())
+        .any(|name| is_never_forwarded(&name) || is_of_a_proxy(&name))
+}
+
+/// Reduces a trusted proxy's forwarding fields to `client` and the scheme. Proxies pass on the
+/// fields that they do not set themselves, so any other value may be forged.
 pub fn name_only_client(headers: &mut HeaderMap, client: Option<IpAddr>) {
-    let is_dropped = |name: &&HeaderName| {
-        let is_kept = name.as_str().strip_prefix("x-forwarded-").is_some_and(|rest| rest != "for");
-        is_of_a_proxy(name) && !is_kept
-    };
+    let is_dropped = |name: &&HeaderName| is_of_a_proxy(name) && **name != X_FORWARDED_PROTO;
     for name in headers.keys().filter(is_dropped).cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }
@@ -285,9 +297,10 @@ pub fn name_only_client(headers: &mut HeaderMap, client: Option<IpAddr>) {
 }
 
 /// Whether services trust this field as having been set by a proxy. CGI, WSGI and PHP treat `_` as
-/// `-`.
+/// `-`, and PHP does the same with `.`.
 fn is_of_a_proxy(name: &HeaderName) -> bool {
-    let spelled = || name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
+    let spelled =
+        || name.as_str().bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' });
     let is = |whole: &str| spelled().eq(whole.bytes());
     let family = "x-forwarded-";
     spelled().take(family.len()).eq(family.bytes())

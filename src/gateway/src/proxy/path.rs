@@ -82,6 +82,7 @@ async fn admit(
 
     let service = routing::find_service(exchange, &request, host)?;
     client::charge(exchange, &service.key);
+    client::charge_head(exchange, &request);
     request_body::check_length(exchange, &request)?;
     tunnel::note_wanted(exchange, &mut request);
 

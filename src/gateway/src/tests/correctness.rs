@@ -247,6 +247,19 @@ async fn trailers_are_passed_on_both_ways() {
 }
 
 #[tokio::test]
+async fn forged_fields_pass_neither_as_trailers_nor_in_other_spellings() {
+    let mirror = mirror().await;
+    let gateway = Running::start(to(1, &[mirror.address])).await;
+    let request = format!(
+        "POST / HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\
+         x.forwarded.for: forged\r\nscript_name: /forged\r\ntrailer: X-Forwarded-For\r\n\r\n\
+         1\r\na\r\n0\r\nx-forwarded-for: forged\r\n\r\n"
+    );
+    let answer = gateway.raw(request).await;
+    assert!(answer.starts_with("HTTP/1.1 200") && !answer.contains("forged"), "{answer}");
+}
+
+#[tokio::test]
 async fn ambiguous_request_is_refused() {
     let mirror = mirror().await;
     let gateway = Running::start(to(1, &[mirror.address])).await;

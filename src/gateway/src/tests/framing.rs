@@ -120,16 +120,21 @@ async fn corpus_of_heads_is_forwarded_or_refused_and_never_split() {
 #[tokio::test]
 async fn answer_to_an_upload_that_the_instance_does_not_read_reaches_the_client() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let gateway = Running::start(to(1, &[listener.local_addr().unwrap()])).await;
+    let address = listener.local_addr().unwrap();
+    let buffering = Running::start(to(1, &[address])).await;
+    let (key, mut route) = route(SERVICE, vec![instance(address, "a")]);
+    Arc::make_mut(&mut route).proxy.buffering = false;
+    let streaming = Running::start(table(1, vec![(key, route)])).await;
+
     let upload = [
-        format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 30000000\r\n\r\n").into_bytes(),
+        format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nConnection: close\r\nContent-Length: 30000000\r\n\r\n").into_bytes(),
         vec![0; 30_000_000],
     ]
     .concat();
     let instance = std::thread::spawn(move || {
         let listener = listener.into_std().unwrap();
         listener.set_nonblocking(false).unwrap();
-        for mut stream in listener.incoming().flatten().take(30) {
+        for mut stream in listener.incoming().flatten().take(33) {
             assert!(std::io::Read::read(&mut stream, &mut [0; 4096]).unwrap() > 0);
             std::io::Write::write_all(
                 &mut stream,
@@ -139,7 +144,7 @@ async fn answer_to_an_upload_that_the_instance_does_not_read_reaches_the_client(
         }
     });
 
-    for _ in 0..30 {
+    for gateway in [&streaming; 30].into_iter().chain([&buffering; 3]) {
         // Like most clients, this one reads only after it has sent everything.
         let answer = gateway.raw(&upload).await;
         assert!(answer.starts_with("HTTP/1.1 401") && answer.ends_with("no"), "{answer}");

@@ -268,3 +268,30 @@ async fn streams_with_closed_windows_count_and_give_way() {
     scene.until_metric("evictions_total", "streams", |count| count > 0).await;
     assert_eq!(honest.collect().await.unwrap().to_bytes().len(), 20_000);
 }
+
+#[tokio::test]
+async fn parked_upload_does_not_turn_off_the_buffering_of_responses() {
+    let scene =
+        Scene::start(Limits { buffer_disk_max: ByteSize(8 << 20), ..Limits::default() }).await;
+    let _parked = scene.begin_upload(ATTACKER, "", 7 << 20).await;
+    scene.until_metric("budget_used", "disk", |used| used > 6 << 20).await;
+
+    let mut sender = scene.http2(USER, 65_535).await;
+    let response = sender.send_request(download(2 << 20)).await.unwrap();
+    scene.gateway.drained(scene.instance.address).await;
+    assert!(response.collect().await.unwrap().to_bytes() == pattern(2 << 20));
+}
+
+#[tokio::test]
+async fn large_http2_headers_count_as_memory() {
+    let scene =
+        Scene::start(Limits { buffer_memory_max: ByteSize(1 << 20), ..Limits::default() }).await;
+    let mut sender = scene.http2(ATTACKER, 65_535).await;
+    let mut waiting = Vec::new();
+    for _ in 0..40 {
+        let endless = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, BoxError>>());
+        let request = Request::post(format!("http://{HOST}/")).header("cookie", "a".repeat(40_000));
+        waiting.push(sender.send_request(request.body(endless).unwrap()));
+    }
+    scene.until_metric("evictions_total", "memory", |count| count > 0).await;
+}

@@ -7,6 +7,12 @@ use hyper::{HeaderMap, Request, Version};
 use crate::{config::trust::Trust, protocol::headers, proxy::exchange::Exchange};
 use swell_values::service::ServiceKey;
 
+/// Header fields up to this size are not charged to the memory budget.
+const FREE_HEAD_BYTES: usize = 8 << 10;
+
+/// The memory that a parsed field takes, besides its name and value.
+const FIELD_BYTES: usize = 100;
+
 /// Reads the address that a trusted proxy reports, and removes those that the user may have forged.
 pub fn identify<B>(exchange: &mut Exchange<'_>, request: &mut Request<B>) {
     if !exchange.inbound.peer.is_trusted {
@@ -27,6 +33,20 @@ pub fn charge(exchange: &Exchange<'_>, service: &ServiceKey) {
     // A proxy's HTTP/2 connection carries many users at once, so it belongs to none of them.
     if exchange.version == Version::HTTP_2 && !exchange.inbound.peer.is_trusted {
         exchange.inbound.slot.assign(exchange.client, Some(service));
+    }
+}
+
+/// Charges large HTTP/2 headers to the memory budget, since compression makes them cheap to send.
+pub fn charge_head<B>(exchange: &Exchange<'_>, request: &Request<B>) {
+    if exchange.version != Version::HTTP_2 {
+        return;
+    }
+
+    let fields = request.headers().iter();
+    let bytes: usize =
+        fields.map(|(name, value)| FIELD_BYTES + name.as_str().len() + value.len()).sum();
+    if bytes > FREE_HEAD_BYTES {
+        exchange.slot.charge_memory(&exchange.proxy.capacity.memory, bytes as u64);
     }
 }
 
@@ -80,6 +100,7 @@ mod tests {
             ("x-forwarded-for", "9.9.9.9, 192.0.2.7"),
             ("x_forwarded_for", "9.9.9.9"),
             ("x-real-ip", "9.9.9.9"),
+            ("x-forwarded-host", "9.9.9.9"),
             ("forwarded", "for=9.9.9.9"),
             ("x-forwarded-proto", "https"),
         ];

@@ -1,6 +1,6 @@
 //! Refuses requests that are not safe to forward to any service.
 
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, StatusCode, Version, header};
 
 use crate::{
     protocol::headers,
@@ -32,6 +32,29 @@ pub fn check<B>(exchange: &Exchange<'_>, request: &Request<B>) -> Result<(), Own
         return Err(OwnAnswer::refusal(StatusCode::BAD_REQUEST, detail));
     }
 
+    if request.version() == Version::HTTP_2 {
+        check_http2(exchange, request)?;
+    }
+    Ok(())
+}
+
+/// Applies the rules that the parser enforces only in HTTP/1.
+fn check_http2<B>(exchange: &Exchange<'_>, request: &Request<B>) -> Result<(), OwnAnswer> {
+    // Browsers send each cookie as a field of its own.
+    let fields = request.headers().iter().filter(|(name, _)| **name != header::COOKIE);
+    if fields.count() > exchange.proxy.limits.headers_max {
+        let detail = "the request has too many header fields";
+        return Err(OwnAnswer::refusal(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, detail));
+    }
+
+    let mut lengths = request.headers().get_all(header::CONTENT_LENGTH).iter();
+    if let Some(first) = lengths.next() {
+        let is_number = !first.is_empty() && first.as_bytes().iter().all(u8::is_ascii_digit);
+        if !is_number || lengths.next().is_some() {
+            let detail = "the request's `Content-Length` must be a single number";
+            return Err(OwnAnswer::refusal(StatusCode::BAD_REQUEST, detail));
+        }
+    }
     Ok(())
 }
 
@@ -60,6 +83,19 @@ mod tests {
         let value = "a".repeat(Limits::default().header_bytes_max.0 as usize - 1);
         assert_eq!(refusal_of(&get("/", &[("x", &value)])), None);
         assert_eq!(refusal_of(&get("/", &[("xy", &value)])), Some(431));
+    }
+
+    #[test]
+    fn http2_has_the_same_rules_for_fields_and_lengths() {
+        let refusal = |fields: &[(&str, &str)]| {
+            let mut request = get("/", fields);
+            *request.version_mut() = Version::HTTP_2;
+            refusal_of(&request)
+        };
+        assert_eq!(refusal(&[("x", "1"); 101]), Some(431));
+        assert_eq!(refusal(&[("cookie", "a=1"); 101]), None);
+        assert_eq!(refusal(&[("content-length", "")]), Some(400));
+        assert_eq!(refusal(&[("content-length", "0"), ("content-length", "5")]), Some(400));
     }
 
     #[test]
