@@ -17,14 +17,24 @@ impl MediaType {
         matches!(self.0.as_str(), "text/html" | "application/xhtml+xml")
     }
 
-    pub fn is_json(&self) -> bool {
-        self.0.ends_with("json")
+    pub fn is_absent(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn is_script_or_style(&self) -> bool {
+        self.0 == "text/css" || self.0.ends_with("javascript")
+    }
+
+    /// Older servers know no types for fonts and wasm, and send them as plain bytes.
+    pub fn may_be_font_or_wasm(&self) -> bool {
+        self.0.contains("font")
+            || matches!(self.0.as_str(), "application/wasm" | "application/octet-stream")
     }
 
     /// Whether CDNs usually cache this type even if the response does not ask for it.
     pub fn is_static(&self) -> bool {
-        let starts = ["image/", "font/", "audio/", "video/", "text/css", "application/wasm"];
-        starts.iter().any(|start| self.0.starts_with(start)) || self.0.ends_with("javascript")
+        let starts = ["image/", "font/", "audio/", "video/", "application/wasm"];
+        starts.iter().any(|start| self.0.starts_with(start)) || self.is_script_or_style()
     }
 
     /// Whether compression is worthwhile. An event stream would hold a compressor for hours, and

@@ -33,6 +33,20 @@ pub fn html(
     response
 }
 
+/// What a visitor is told about a refusal. Its `detail` is meant for operators and programs, except
+/// that of a 404, in which a developer's own gateway lists its addresses.
+pub fn for_visitor(status: StatusCode, detail: &str) -> &str {
+    match status.as_u16() {
+        404 => detail,
+        408 => "Your request took too long to arrive. Check your connection, and try again.",
+        413 => "What you sent is too large for this site.",
+        431 => "Your request is too large. Deleting this site's cookies may help.",
+        502 | 504 => "This site did not answer. If you sent something, check whether it arrived.",
+        429 | 500.. => "This site cannot take your request right now. Try again in a moment.",
+        _ => "This site could not understand your request.",
+    }
+}
+
 /// Escapes the text of an element.
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")

@@ -106,7 +106,7 @@ async fn forward(
     skew::recover(exchange, routed, &mut answered).await;
 
     match tunnel::accepted(exchange, &answered.response) {
-        Some(upgrade) => Ok(tunnel::open(exchange, upgrade, answered)),
+        Some(upgrade) => Ok(tunnel::open(exchange, routed, upgrade, answered)),
         None => {
             let response = relay::pass_on(exchange, answered);
             Ok(response_buffer::apply(exchange, routed, response))

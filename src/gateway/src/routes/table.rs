@@ -89,6 +89,11 @@ impl LiveService {
         })
     }
 
+    /// Whether the current table has another version of this service, or none.
+    pub fn is_replaced(&self) -> bool {
+        self.is_replaced.load(SeqCst)
+    }
+
     fn assign(&self, visitor: &mut Visitor, headers: &HeaderMap) -> Assignment {
         let Some(trial) = &self.trial else {
             return Assignment { wanted: self.pools.settled(), judged: None };
@@ -340,7 +345,7 @@ impl TableHandle {
         loop {
             let instance = choose(service)
                 .map(|candidate| (Arc::clone(candidate), candidate.endpoint.begin()));
-            if !service.is_replaced.load(SeqCst) {
+            if !service.is_replaced() {
                 return instance;
             }
             *service = Arc::clone(self.load().service(&service.key)?);

@@ -9,8 +9,6 @@ use crate::protocol::media_type::MediaType;
 /// Longer paths are never assets. This bounds the cost of matching.
 const PATH_BYTES_MAX: usize = 512;
 
-const EXTENSIONS: [&str; 9] = ["js", "mjs", "css", "woff2", "woff", "ttf", "otf", "eot", "wasm"];
-
 /// Directories in which Next.js, Nuxt and SvelteKit keep nothing but fingerprinted files.
 const BUNDLER_DIRECTORIES: [&str; 3] = ["/_next/static/", "/_nuxt/", "/_app/immutable/"];
 
@@ -20,8 +18,10 @@ const SHORT_HASH_BYTES: usize = 8;
 /// The reason why a path counts as an asset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asset {
-    /// It looks like a script, style sheet, font or wasm module with a hash.
-    Guessed,
+    /// It looks like a script or a style sheet with a hash.
+    Code,
+    /// It looks like a font or a wasm module with a hash.
+    Binary,
     /// It matches the service's `assets`.
     Listed { may_be_html: bool },
 }
@@ -40,10 +40,19 @@ impl Asset {
                     matches!(extension, "" | "html" | "htm") || extension.contains('/');
                 Self::Listed { may_be_html }
             }
-            None if EXTENSIONS.contains(&extension) && has_hash(stem) => Self::Guessed,
-            _ => return None,
+            Some(_) => return None,
+            None => Self::guess(stem, extension)?,
         };
         is_unambiguous(path).then_some(asset)
+    }
+
+    fn guess(stem: &str, extension: &str) -> Option<Self> {
+        let asset = match extension {
+            "js" | "mjs" | "css" => Self::Code,
+            "woff2" | "woff" | "ttf" | "otf" | "eot" | "wasm" => Self::Binary,
+            _ => return None,
+        };
+        has_hash(stem).then_some(asset)
     }
 
     /// Whether `response` shows that its release lacks the file. Single-page applications answer
@@ -57,9 +66,15 @@ impl Asset {
 
     /// Whether `response` is the file. A path that merely looks like a script may lead to an API.
     pub fn is_served_by<B>(self, response: &Response<B>) -> bool {
-        let is_data = self == Self::Guessed && MediaType::of(response.headers()).is_json();
+        let media_type = MediaType::of(response.headers());
+        let has_fitting_type = match self {
+            Self::Code => media_type.is_script_or_style(),
+            Self::Binary => media_type.may_be_font_or_wasm(),
+            Self::Listed { .. } => true,
+        };
+
         matches!(response.status().as_u16(), 200 | 206 | 304)
-            && !is_data
+            && (has_fitting_type || media_type.is_absent())
             && !self.is_missed_by(response)
     }
 }
@@ -119,7 +134,7 @@ mod tests {
             "/_nuxt/DlAUqKzU.js",
             "/build/0a1b2c3d/inter.woff2",
         ] {
-            assert_eq!(Asset::at(path, None), Some(Asset::Guessed), "{path}");
+            assert!(Asset::at(path, None).is_some(), "{path}");
         }
     }
 

@@ -42,7 +42,7 @@ impl IdSource {
 }
 
 /// The sender of one request. It stays the same user through all attempts.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Visitor {
     /// The user's address, behind any trusted proxies.
     pub address: Option<IpAddr>,

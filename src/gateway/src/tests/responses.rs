@@ -87,6 +87,7 @@ async fn browser_gets_an_error_page_and_a_program_gets_json() {
     let id = page.headers()["x-request-id"].to_str().unwrap().to_owned();
     let html = String::from_utf8(body(page).await).unwrap();
     assert!(html.contains("<h1>Service Unavailable</h1>") && html.contains(&id), "{html}");
+    assert!(!html.contains(SERVICE), "{html}");
 }
 
 #[tokio::test]

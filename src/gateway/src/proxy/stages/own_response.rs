@@ -27,7 +27,8 @@ pub fn render(exchange: &mut Exchange<'_>, answer: OwnAnswer) -> ProxyResponse {
             exchange.proxy.meters.refused(status.as_u16());
             if exchange.wants_html {
                 let title = status.canonical_reason().unwrap_or("Error");
-                error_page::html(status, title, &detail, exchange.request_id_text())
+                let advice = error_page::for_visitor(status, &detail);
+                error_page::html(status, title, advice, exchange.request_id_text())
             } else {
                 problem(status, &detail)
             }

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout};
 use crate::{
     clock::now_ms,
     instances::{balance::Candidate, endpoint::InFlight},
+    protocol::caching,
     proxy::exchange::{Answered, Exchange, Routed},
     split::{asset::Asset, tally::Tally},
     transport::outgoing::{Outgoing, OutgoingBody},
@@ -88,6 +89,7 @@ async fn ask_others(
     asset: Asset,
     first: &Candidate,
 ) -> Option<Answered> {
+    let had_query = routed.outgoing.path.query().is_some();
     remove_credentials(&mut routed.outgoing)?;
     let mut lacking = vec![Arc::clone(&first.release)];
     let mut tried: Vec<SocketAddr> = Vec::new();
@@ -106,6 +108,10 @@ async fn ask_others(
         if asset.is_served_by(&answered.response) {
             // The release saw no cookies, so a new session would replace the user's own.
             answered.response.headers_mut().remove(header::SET_COOKIE);
+            // A cache would store the file under the query that the release never saw.
+            if had_query {
+                caching::forbid_storing(answered.response.headers_mut());
+            }
             other.meter.count_assets(SERVED);
             exchange.instance = Some(other);
             return Some(answered);

@@ -1,7 +1,7 @@
 //! Negotiates an upgrade, such as to WebSocket, between the client and the instance.
 //! `transport::upgrade` then carries the bytes.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use hyper::{
     Request, Response, StatusCode, Version,
@@ -10,9 +10,13 @@ use hyper::{
 
 use crate::{
     protocol::headers,
-    proxy::exchange::{Answered, Exchange, ProxyResponse, Upgrade},
+    proxy::exchange::{Answered, Exchange, ProxyResponse, Routed, Upgrade},
     transport::{outgoing::Outgoing, response_body::ResponseBody, upgrade},
 };
+
+/// Milliseconds between two checks for whether a tunnel's user has moved. The time is random, so
+/// that the clients do not all reconnect at once.
+const MOVE_CHECK_MS: Range<u64> = 1000..5000;
 
 /// Notes an upgrade that the client asks for, before the hop-by-hop fields are removed.
 pub fn note_wanted<B>(exchange: &mut Exchange<'_>, request: &mut Request<B>) {
@@ -39,7 +43,12 @@ pub fn accepted<B>(exchange: &mut Exchange<'_>, response: &Response<B>) -> Optio
 }
 
 /// Starts the tunnel, and returns the response that tells the client to switch protocols.
-pub fn open(exchange: &Exchange<'_>, upgrade: Upgrade, answered: Answered) -> ProxyResponse {
+pub fn open(
+    exchange: &Exchange<'_>,
+    routed: &Routed,
+    upgrade: Upgrade,
+    answered: Answered,
+) -> ProxyResponse {
     let Answered { mut response, in_flight, .. } = answered;
     let instance_side = hyper::upgrade::on(&mut response);
     let idle = exchange.proxy.limits.idle();
@@ -47,8 +56,18 @@ pub fn open(exchange: &Exchange<'_>, upgrade: Upgrade, answered: Answered) -> Pr
     let tunnel = Box::pin(upgrade::tunnel(upgrade.client_side, instance_side, idle, in_flight));
     let inbound = Arc::clone(exchange.inbound);
     let connections = Arc::clone(&exchange.proxy.capacity.connections);
+    let moved = until_user_moves(exchange, routed).map(Box::pin);
     exchange.proxy.tunnels.spawn(async move {
-        inbound.slot.hold(&connections, tunnel).await;
+        let held = inbound.slot.hold(&connections, tunnel);
+        match moved {
+            Some(moved) => tokio::select! {
+                _ = held => {}
+                () = moved => tracing::debug!("tunnel closed, its user moved to another instance"),
+            },
+            None => {
+                held.await;
+            }
+        }
     });
 
     let fields = response.headers_mut();
@@ -61,6 +80,39 @@ pub fn open(exchange: &Exchange<'_>, upgrade: Upgrade, answered: Answered) -> Pr
 
     *response.version_mut() = Version::HTTP_11;
     response.map(|_| ResponseBody::Own(None))
+}
+
+/// For a service with affinity, waits until new routes send the user to another instance. The
+/// client must then reconnect, or its tunnel and its requests would reach different sessions.
+fn until_user_moves(
+    exchange: &Exchange<'_>,
+    routed: &Routed,
+) -> Option<impl Future<Output = ()> + Send + use<>> {
+    if !routed.service.proxy.affinity {
+        return None;
+    }
+
+    let address = exchange.instance.as_ref()?.endpoint.address;
+    let table = exchange.proxy.table.clone();
+    let fields = routed.outgoing.headers.clone();
+    let mut visitor = exchange.visitor.clone();
+    let mut service = Arc::clone(&routed.service);
+
+    Some(async move {
+        loop {
+            tokio::time::sleep(Duration::from_millis(fastrand::u64(MOVE_CHECK_MS))).await;
+            if !service.is_replaced() {
+                continue;
+            }
+
+            let (_, chosen) = table.begin(&mut service, &mut visitor, &fields, &[]);
+            let has_moved =
+                chosen.is_some_and(|(instance, _)| instance.endpoint.address != address);
+            if has_moved && service.proxy.affinity {
+                return;
+            }
+        }
+    })
 }
 
 #[cfg(test)]

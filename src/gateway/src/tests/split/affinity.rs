@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::StreamExt;
 use swell_pipeline_file::ProxySettings;
 use swell_wire::routing::table::InstanceState;
 
@@ -86,4 +87,27 @@ async fn client_stays_on_its_instance_with_or_without_the_cookie() {
             assert_eq!(scene.ask("/", &[("cookie", &cookie)]).await, name);
         }
     }
+}
+
+#[tokio::test]
+async fn websocket_ends_when_its_user_moves_and_not_before() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let old = [on("one", listener.local_addr().unwrap())];
+    let scene = Scene::start(&withdrawn()).await;
+    apply(&scene, &withdrawn(), &old);
+
+    let accepting = tokio::spawn(async move {
+        tokio_tungstenite::accept_async(listener.accept().await.unwrap().0).await.unwrap()
+    });
+    let stream = TcpStream::connect(scene.gateway.address()).await.unwrap();
+    let connecting = tokio_tungstenite::client_async(format!("ws://{HOST}/"), stream);
+    let (mut socket, _) = within("the handshake", connecting).await.unwrap();
+    let _instance_side = accepting.await.unwrap();
+
+    apply(&scene, &trial(0, 50), &old);
+    assert!(tokio::time::timeout(Duration::from_secs(5), socket.next()).await.is_err());
+
+    apply(&scene, &complete(), &old);
+    let end = within("the end of the tunnel", socket.next()).await;
+    assert!(!matches!(end, Some(Ok(_))));
 }

@@ -16,6 +16,7 @@ async fn site(name: &'static str) -> Upstream {
         let answer = Response::builder().header("cache-control", PUBLIC);
         let answer = match path {
             "/" => answer,
+            "/export/3f9c1a.js" if name == "old" => answer.header("content-type", "text/csv"),
             _ if path.contains(name) => answer.header("set-cookie", "session=anonymous"),
             _ if path.starts_with("/spa/") => answer.header("content-type", "text/html"),
             _ if path.starts_with("/locked/") => answer.status(403),
@@ -88,6 +89,7 @@ async fn warm_release_gets_no_credentials_and_sets_no_cookie() {
 
     let response = scene.request(&format!("{OLD_ASSET}?token=secret"), &fields).await;
     assert!(!response.headers().contains_key("set-cookie"));
+    assert_eq!(response.headers()["cache-control"], "private, no-store", "the query was dropped");
     let seen = text(response).await;
     assert!(seen.starts_with("old") && seen.contains(HOST) && !seen.contains("secret"), "{seen}");
 }
@@ -98,6 +100,7 @@ async fn removed_page_and_forbidden_asset_stay_so() {
     assert_eq!(scene.request("/old/3f9c1a", &[]).await.status(), 404);
     assert_eq!(scene.request("/locked/old.3f9c1a.js", &[]).await.status(), 403);
     assert_eq!(scene.old.hits(), 0);
+    assert_eq!(scene.request("/export/3f9c1a.js", &[]).await.status(), 404);
 }
 
 #[tokio::test]
