@@ -277,6 +277,7 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
     config.certificate_files =
         args.certs.into_iter().map(|(chain, key)| (chain.into(), key.into())).collect();
     config.redirects = !args.no_redirect;
+    config.public_https_port = args.public_https_port;
     config.access_log = args.access_log;
     config.data_dir = Some(data.clone());
     if let Some(service) = args.service {

@@ -6,7 +6,7 @@ import { execFileSync } from "node:child_process";
 import { seriousFindings } from "./support/axe.mjs";
 import { connection, settled, shows, title } from "./support/browser.mjs";
 import { Cable } from "./support/cable.mjs";
-import { act, goTo, openAction } from "./support/keyboard.mjs";
+import { act, goTo } from "./support/keyboard.mjs";
 import { inTwoWaves, openShop } from "./support/pipeline.mjs";
 import { suite } from "./support/suite.mjs";
 import { sendTraffic } from "./support/traffic.mjs";
@@ -101,16 +101,20 @@ suite("the story of a push", async ({ cluster, browser, check }) => {
 
       const page = await open("/ui/deployments/shop/production", { as: "admin" });
       assert.equal(await page.getByRole("link", { name: address }).getAttribute("href"), address);
-      const dialog = await openAction(page, "Add domain");
+      const dialog = page.getByRole("dialog");
+      const confirm = async (name) => {
+        for (const scope of [page, dialog]) await scope.getByRole("button", { name }).click();
+      };
+      await page.getByRole("button", { name: "Add domain" }).click();
       await dialog.getByRole("textbox", { name: "Domain" }).fill("shop.localhost");
       await dialog.getByRole("button", { name: "Add domain" }).click();
       const domain = await page.getByRole("link", { name: "http://shop.localhost" }).getAttribute("href");
       const userGets = (status) => until(`the user gets ${status}`, async () => (await user.goto(domain)).status() === status);
 
-      await act(page, "Start maintenance", { command: "swell maintenance on shop" });
+      await confirm("Start maintenance");
       await userGets(503);
       await shows(user, "down for maintenance");
-      await act(page, "End maintenance", { command: "swell maintenance off shop" });
+      await confirm("End maintenance");
       await userGets(200);
     },
   );

@@ -359,6 +359,10 @@ pub struct GatewayArgs {
     /// Serve plain HTTP even for hosts that have a certificate, instead of redirecting to HTTPS
     #[arg(long)]
     pub no_redirect: bool,
+    /// Port at which a load balancer serves this gateway over HTTPS, for the addresses that deploys
+    /// print
+    #[arg(long, value_name = "PORT")]
+    pub public_https_port: Option<u16>,
     /// File to log each request to, as a line of JSON; - for standard output
     #[arg(long, value_name = "FILE")]
     pub access_log: Option<PathBuf>,

@@ -65,9 +65,16 @@ fn problem<T: ReadTables>(
 
     let Some(service) = target.service() else { return Ok(None) };
     let deployed = routed_services(tables, &service.deployment())?;
-    let is_deployed = deployed.iter().any(|one| one.name == service.service);
-    Ok((!is_deployed)
-        .then(|| format!("{service} is not deployed or has no port, so users get 503")))
+    let names: Vec<&str> = deployed.iter().map(|one| one.name.as_str()).collect();
+    if names.contains(&service.service.as_str()) {
+        return Ok(None);
+    }
+
+    let mut text = format!("{service} is not deployed, so users get 503");
+    if !names.is_empty() {
+        text += &format!("; deployed services with a port: {}", names.join(", "));
+    }
+    Ok(Some(text))
 }
 
 /// Where users reach `deployment`.

@@ -85,7 +85,7 @@ mod full {
     #[test]
     fn maintenance_pauses_a_canary_and_harms_neither_health_nor_the_release() {
         require_root();
-        let (_servers, shop) = serving_shop(Setup { servers: 1, ..Setup::default() });
+        let (servers, shop) = serving_shop(Setup { servers: 1, ..Setup::default() });
         let wait_for = |status: u16| {
             shop.client.wait_until(&format!("users get {status}"), |client| {
                 ask(client.gateway, NAME, "/shop").unwrap().0 == status
@@ -111,13 +111,22 @@ mod full {
         let deployments = shop.client.get("/v1/deployments");
         assert_eq!(deployments["items"][0]["traffic"]["errors"].as_u64().unwrap_or(0), 0);
 
-        run(&shop, "maintenance off shop");
+        assert!(run(&shop, "why shop").contains("is in maintenance"));
+        let ended = shop.client.swell(&["maintenance", "off", "shop"]);
+        assert!(text(&ended.stderr).contains("swell resume r2"));
         wait_for(200);
         run(&shop, "resume r2");
         let said = run(&shop, "status r2 --watch");
         let port = shop.client.gateway.port();
         assert!(said.ends_with(&format!("web is at http://{NAME}:{port}/shop\n")), "{said}");
         users.stop();
+
+        let behind_balancer =
+            ["gateway", "--admin=127.0.0.1:0", "--listen=127.0.0.1:0", "--public-https-port=443"];
+        servers.add_machine("edge", &behind_balancer, &["--env", "production"], None);
+        shop.client.wait_until("the public address is shown", |client| {
+            client.get("/v1/domains")["items"][0]["url"] == format!("https://{NAME}/shop")
+        });
 
         run(&shop, "undeploy shop -e production --yes");
         wait_for(503);

@@ -49,7 +49,7 @@ impl App {
 }
 
 fn promote(dev: &Dev, site: &Site) {
-    dev.ok(&["promote", &format!("r{}", site.pushes), "--all"]);
+    dev.ok(&["promote", &format!("r{}", site.pushes), "--all", "--why", "a test"]);
     site.wait_until_deployed(dev);
 }
 

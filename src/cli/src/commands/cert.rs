@@ -155,6 +155,11 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<Answer
     };
     let answer = client.send(api::request_certificate(&body)).await?;
     context.output.progress(format!("ordering a certificate for {}", args.host));
+    if let Open::Unknown(state) = &answer.view.state
+        && !args.detach
+    {
+        return Err(unknown_state("the certificate", state));
+    }
     if args.detach { Ok(answer) } else { issued(client, args.host.as_str()).await }
 }
 

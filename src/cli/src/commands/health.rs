@@ -192,6 +192,7 @@ pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
     let DeploymentView { pipeline, environment, health, .. } = deployment;
     let mut out = sentence(deployment) + "\n";
     out.extend(health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
+    out += maintenance_lines(deployment).trim_start();
     out += hold_lines(deployment).trim_start();
     for version in &health.versions {
         out += &format!(

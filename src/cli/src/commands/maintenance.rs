@@ -6,7 +6,7 @@ use crate::{
     failure::{Exit, Result},
 };
 use swell_api::traffic::domain::StartMaintenance;
-use swell_client::api;
+use swell_client::{Client, api};
 
 /// Subcommands of `swell maintenance`.
 #[derive(Debug, clap::Subcommand)]
@@ -43,5 +43,19 @@ pub async fn run(context: &Context, command: MaintenanceCommand) -> Result<Exit>
         Some(page) => format!("users of {pipeline} in {environment} now see: {}\n", page.message),
         None => format!("maintenance of {pipeline} in {environment} is off\n"),
     })?;
+
+    // Maintenance has ended even if this lookup fails.
+    if answer.view.maintenance.is_none()
+        && let Some(id) = paused_rollout(&client, pipeline, &environment).await
+    {
+        context.output.progress(format!("{id} is paused; `swell resume {id}` continues it"));
+    }
     Ok(Exit::Done)
+}
+
+async fn paused_rollout(client: &Client, pipeline: &str, environment: &str) -> Option<String> {
+    let all = choose::deployments(client, Some(pipeline)).await.ok()?;
+    let id = all.into_iter().find(|one| one.view.environment == environment)?.view.rollout?;
+    let rollout = client.send(api::get_rollout(&id)).await.ok()?;
+    rollout.view.paused.is_some().then_some(id)
 }

@@ -115,7 +115,7 @@ fn short_help_matches_snapshot() {
       Watch            status logs history diff events
       Steer a rollout  preview approve promote pause resume
       In an incident   why changes rollback abort hold override-freeze
-      Environments     env fleet cert
+      Environments     env fleet domain cert maintenance
       Access           token secret whoami audit
       Cluster          cluster backup upgrade
       Roles            server runner agent gateway

@@ -69,6 +69,9 @@ pub struct GatewayConfig {
     /// TLS listener.
     #[serde(skip)]
     pub redirects: bool,
+    /// The port at which a load balancer serves this gateway over HTTPS, for printed addresses.
+    #[serde(skip)]
+    pub public_https_port: Option<u16>,
     /// File of the access log, or `-` for standard output.
     #[serde(skip)]
     pub access_log: Option<PathBuf>,
@@ -101,6 +104,7 @@ impl Default for GatewayConfig {
             certificate_files: Vec::new(),
             data_dir: None,
             redirects: true,
+            public_https_port: None,
             access_log: None,
             inherited: Arc::default(),
             limits: Limits::default(),

@@ -12,6 +12,8 @@ use crate::{config::Limits, protocol::body::BodyError};
 pub enum OwnAnswer {
     /// An error. `detail` says what happened and what to do.
     Refusal { status: StatusCode, detail: Cow<'static, str> },
+    /// The page of a deployment in maintenance, with an operator's message for users.
+    Maintenance { message: String },
     /// A permanent redirect.
     Redirect { location: HeaderValue },
     /// A successful answer with a short body.
@@ -44,6 +46,7 @@ impl OwnAnswer {
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Refusal { status, .. } => *status,
+            Self::Maintenance { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::Redirect { .. } => StatusCode::PERMANENT_REDIRECT,
             Self::Content { .. } => StatusCode::OK,
         }

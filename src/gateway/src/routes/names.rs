@@ -88,9 +88,17 @@ impl Names {
     pub fn spelled_by(&self, host: &str) -> Option<ServiceKey> {
         for (dot, _) in host.match_indices('.').skip(1) {
             if let Some(environment) = self.cluster.bases.get(&host[dot + 1..]) {
-                return ServiceKey::of_labels(&host[..dot], environment);
+                // A base domain takes no default name that ends with it.
+                let labels = &host[..dot];
+                return self
+                    .by_default_name(labels)
+                    .or_else(|| ServiceKey::of_labels(labels, environment));
             }
         }
+        self.by_default_name(host)
+    }
+
+    fn by_default_name(&self, host: &str) -> Option<ServiceKey> {
         ServiceKey::of_host(host, &self.environments)
             .filter(|service| self.settings.exposes(&service.environment))
     }
@@ -257,13 +265,15 @@ mod tests {
     #[test]
     fn default_name_has_one_reading_whatever_is_deployed() {
         let environments = ["prod", "prod.eu", "dev"].map(|name| name.parse().unwrap()).into();
-        let names = names(Hosts { environments, ..Hosts::default() }, &[]);
+        let names = names(Hosts { environments, ..Hosts::default() }, &[("*.*.x", "dev")]);
         for (host, service) in [
             ("web.shop.prod", "shop/prod/web"),
             ("web.shop.prod.localhost", "shop/prod/web"),
             ("web.shop.prod.dev.example.com", "shop/prod/web"),
             ("web.shop.prod.eu", "shop/prod.eu/web"),
             ("api.v2.shop.prod", "v2.shop/prod/api"),
+            ("web.shop.prod.x", "shop/prod/web"),
+            ("web.shop.x", "shop/dev/web"),
             ("shop.prod", ""),
             ("web.shop.staging", ""),
         ] {

@@ -463,7 +463,7 @@ fn examples(hosts: &Hosts, routes: &RouteTable) -> Option<Vec<String>> {
         .services()
         .keys()
         .filter(|key| hosts.exposes(&key.environment))
-        .map(ServiceKey::host_prefix);
+        .map(|key| format!("{}.localhost", key.host_prefix()));
     let mut served = hosts.named.keys().map(ToString::to_string).chain(prefixes);
     let mut examples: Vec<String> = served.by_ref().take(EXAMPLES_MAX).collect();
     examples.extend(served.next().map(|_| "…".to_owned()));

@@ -223,8 +223,11 @@ impl Gateway {
                 self.listeners.iter().filter(|bound| bound.entrance.service.is_none());
             by_host.find(|bound| bound.entrance.tls.is_some() == has_tls).map(|bound| bound.address)
         };
-        let http = first(false);
-        let https = first(true);
+        let mut http = first(false);
+        let mut https = first(true);
+        if let Some(port) = self.config.public_https_port {
+            https = http.take().or(https).map(|inner| SocketAddr::new(inner.ip(), port));
+        }
 
         let mut hosts = self.config.hosts.clone();
         hosts.named = hosts.named.into_iter().take(Frontend::NAMED_MAX).collect();

@@ -81,7 +81,7 @@ async fn request_is_routed_by_host() {
     assert!(
         status == 404
             && body.contains(
-                "no service has the host nobody.example; known hosts: blog.example, web.blog.prod, web.idle.prod, web.shop.prod"
+                "no service has the host nobody.example; known hosts: blog.example, web.blog.prod.localhost, web.idle.prod.localhost, web.shop.prod.localhost"
             ),
         "{status} {body}"
     );

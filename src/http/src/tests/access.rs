@@ -146,6 +146,7 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
 
     let developer = [
         "DELETE /v1/environments/{name}/deployments/{pipeline}/hold",
+        "DELETE /v1/environments/{name}/deployments/{pipeline}/maintenance",
         "GET /v1/pipelines/{name}/logs",
         "GET /v1/rollouts/{id}/preview",
         "GET /v1/tasks/{id}/output",
@@ -154,6 +155,7 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
         "POST /v1/builds/{id}/retry",
         "POST /v1/builds/{id}/verify",
         "POST /v1/environments/{name}/deployments/{pipeline}/hold",
+        "POST /v1/environments/{name}/deployments/{pipeline}/maintenance",
         "POST /v1/environments/{name}/scale",
         "POST /v1/environments/{name}/undeploy",
         "POST /v1/pipelines",

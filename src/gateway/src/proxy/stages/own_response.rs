@@ -36,6 +36,24 @@ pub fn render(exchange: &mut Exchange<'_>, answer: OwnAnswer) -> ProxyResponse {
         OwnAnswer::Redirect { location } => {
             let mut response = text(status, "text/plain", String::new());
             response.headers_mut().insert(header::LOCATION, location);
+            // The location depends on the request's port and scheme, which a CDN may ignore.
+            // Domains also change, and browsers would keep the redirect forever.
+            let lifetime = header::HeaderValue::from_static("private, max-age=3600");
+            response.headers_mut().insert(header::CACHE_CONTROL, lifetime);
+            response
+        }
+        OwnAnswer::Maintenance { message } => {
+            let mut response = if exchange.wants_html {
+                error_page::html(
+                    status,
+                    "Down for maintenance",
+                    &message,
+                    exchange.request_id_text(),
+                )
+            } else {
+                problem(status, &message)
+            };
+            response.headers_mut().insert(header::RETRY_AFTER, 60.into());
             response
         }
         OwnAnswer::Content { media_type, body } => text(status, media_type, body),
@@ -72,6 +90,7 @@ mod tests {
 
         assert_eq!(response.status(), 308);
         assert_eq!(response.headers()["location"], "https://shop.example/");
+        assert_eq!(response.headers()["cache-control"], "private, max-age=3600");
         assert!(fixture.proxy.meters.refusals().is_empty());
     }
 }

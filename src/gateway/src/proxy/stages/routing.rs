@@ -39,7 +39,7 @@ pub fn find_service<B>(
     };
 
     if let Some(message) = wanted.and_then(|key| table.names.maintenance_of(key)) {
-        return Err(OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, message.clone()));
+        return Err(OwnAnswer::Maintenance { message: message.clone() });
     }
     if let Some(service) = wanted.and_then(|key| table.service(key)) {
         return Ok(Arc::clone(service));
@@ -87,7 +87,7 @@ fn redirect<B>(
 /// Only a developer's own gateway lists its hosts, and only to clients on the same machine.
 fn unknown_host(host: &str, table: &LiveTable, peer: &Peer) -> String {
     match &table.examples {
-        Some(known) if peer.ip.is_loopback() => {
+        Some(known) if peer.ip.is_loopback() && !table.serves(host) => {
             if known.is_empty() {
                 format!("no service has the host {host}; nothing is deployed yet")
             } else {

@@ -13,7 +13,7 @@ use swell_values::{service::ServedServices, subject::Subject};
 use swell_wire::desired::StateVersion;
 
 use super::{DOMAINS_MAX, certificates, maintenance, ownership, restored};
-use crate::context::{Context, invalid};
+use crate::context::{Context, Draft, invalid};
 
 /// A larger frontend is not recorded.
 const FRONTEND_BYTES_MAX: usize = 128 << 10;
@@ -62,7 +62,10 @@ fn add<T: Tables>(context: &mut Context<'_, T>, new: &NewDomain) -> Result<Subje
         ownership::check(context.tables, site, &others)?;
     }
 
-    let subject = announce(context, site, EventKind::DomainAdded);
+    let event = announce(context, site, EventKind::DomainAdded);
+    if let Some(former) = earlier.iter().find(|domain| domain.site != *site) {
+        event.moved(&former.site.target, &site.target);
+    }
     for domain in earlier {
         context.tables.delete::<Domain>(&domain.key())?;
     }
@@ -78,7 +81,7 @@ fn add<T: Tables>(context: &mut Context<'_, T>, new: &NewDomain) -> Result<Subje
         revision: context.index,
     })?;
     certificates::follow(context, site)?;
-    Ok(subject)
+    Ok(Subject::Domain(site.name.to_string()))
 }
 
 /// Checks that the target exists and suits the name. A service need not be deployed yet.
@@ -168,14 +171,17 @@ fn remove<T: Tables>(
     Ok(subject)
 }
 
-fn announce<T: Tables>(context: &mut Context<'_, T>, site: &Site, kind: EventKind) -> Subject {
-    let subject = Subject::Domain(site.name.to_string());
-    let event = context.event(subject.clone(), kind);
+fn announce<'c, T: Tables>(
+    context: &'c mut Context<'_, T>,
+    site: &Site,
+    kind: EventKind,
+) -> &'c mut Draft {
+    let event = context.event(Subject::Domain(site.name.to_string()), kind);
     event.data(DataKey::Environment, site.target.environment());
     if let Some(service) = site.target.service() {
         event.data(DataKey::Pipeline, &service.pipeline).data(DataKey::Service, &service.service);
     }
-    subject
+    event
 }
 
 fn record_frontend<T: Tables>(
