@@ -30,12 +30,12 @@ fn listed(found: &[Diagnostic]) -> Vec<String> {
 }
 
 /// Prints the file as TOML. Empty lists are left out, because an omitted list is stored as an empty
-/// one, and some keys do not accept an empty list.
+/// one, and some keys do not accept an empty list. Only `assets` tells the two apart.
 fn printed(file: &PipelineFile) -> String {
     fn without_empty_lists(table: toml::Table) -> toml::Table {
-        let kept = table
-            .into_iter()
-            .filter(|(_, value)| value.as_array().is_none_or(|list| !list.is_empty()));
+        let kept = table.into_iter().filter(|(key, value)| {
+            key == "assets" || value.as_array().is_none_or(|list| !list.is_empty())
+        });
         let inner = |value| match value {
             toml::Value::Table(table) => toml::Value::Table(without_empty_lists(table)),
             toml::Value::Array(items) => {
