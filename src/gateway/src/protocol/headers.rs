@@ -260,8 +260,8 @@ pub fn prepare_request(
 }
 
 /// The gateway answers `Expect` itself when it begins to read the body. CGI turns `Proxy` into
-/// `HTTP_PROXY`, through which a service would send its own requests (httpoxy). WSGI servers mistake
-/// the names with underscores for their own variables.
+/// `HTTP_PROXY`, through which a service would send its own requests (httpoxy). WSGI servers
+/// mistake the names with underscores for their own variables.
 fn is_never_forwarded(name: &HeaderName) -> bool {
     matches!(
         name.as_str(),

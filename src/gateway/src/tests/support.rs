@@ -233,7 +233,7 @@ impl Running {
             Ok(_) => String::from_utf8_lossy(&answer).into_owned(),
             Err(_) => panic!(
                 "{:?} was answered, without an end, {:?}",
-                String::from_utf8_lossy(bytes.as_ref()),
+                String::from_utf8_lossy(bytes.as_ref()).chars().take(1000).collect::<String>(),
                 String::from_utf8_lossy(&answer)
             ),
         }

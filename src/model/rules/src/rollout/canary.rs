@@ -32,12 +32,19 @@ pub(crate) fn replacement<T: ReadTables>(
 
     let deployment = Deployment::load(tables, &rollout.deployment_id())?;
     let available = connected_of(tables, members)? - cordoned_of(tables, members)?;
-    let candidates = telling_targets(tables, &deployment, &release, &available)?;
+    let telling = telling_targets(tables, &deployment, &release, members)?;
+    let candidates = &telling & available;
     let mut of_region = rollout.plan.waves.iter().filter(|wave| wave.region == first.region);
     let planned = of_region.find_map(|wave| (&wave.targets & &candidates).min());
+    if planned.is_some() || first.region.is_some() {
+        return Ok(planned);
+    }
 
-    // A target that has just taken over the canary's instance is in no wave.
-    Ok(if first.region.is_some() { planned } else { planned.or(candidates.min()) })
+    // A target that has just taken over the canary's instance is in no wave. Its connection must
+    // not matter here, because only the targets of its plan wake a rollout.
+    let unplanned = telling - rollout.plan.targets();
+    let mut counted = deployment.placement.services.iter();
+    Ok(counted.find_map(|entry| (entry.placed.targets() & &unplanned).min()))
 }
 
 /// Moves `target` into the first wave.
