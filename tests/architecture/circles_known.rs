@@ -3,7 +3,7 @@
 /// Top-level modules of one crate, each of which imports all others, directly or indirectly.
 pub struct Circle {
     pub crate_name: &'static str,
-    /// In any order. `crate` stands for the items that `lib.rs` or `main.rs` defines.
+    /// In any order. `crate` means the items that `lib.rs` or `main.rs` defines.
     pub modules: &'static [&'static str],
     /// Why the modules cannot be untangled.
     pub reason: &'static str,

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The crates that each crate may import, in product code and in tests. Every crate in `src/` must
-/// be listed here. `model` stands for all of [`LOWER_LAYERS`].
+/// be listed here. `model` means all of [`LOWER_LAYERS`].
 pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("values", &["analysis"]),
     ("pipeline-file", &["values", "analysis"]),
@@ -231,7 +231,7 @@ fn allowed(crate_name: &str) -> Vec<&'static str> {
     }
 }
 
-/// Whether an import in [`MAY_IMPORT`] stands for the crate `name`.
+/// Whether an import in [`MAY_IMPORT`] includes the crate `name`.
 fn covers(import: &str, name: &str) -> bool {
     import == name || (import == "model" && LOWER_LAYERS.contains(&name))
 }

@@ -33,7 +33,7 @@ pub fn html(
     response
 }
 
-/// What a visitor is told about a refusal. Its `detail` is meant for operators and programs, except
+/// What a visitor reads about a refusal. Its `detail` is meant for operators and programs, except
 /// that of a 404, in which a developer's own gateway lists its addresses.
 pub fn for_visitor(status: StatusCode, detail: &str) -> &str {
     match status.as_u16() {
