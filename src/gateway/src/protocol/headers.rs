@@ -261,12 +261,12 @@ pub fn prepare_request(
 
 /// The gateway answers `Expect` itself when it begins to read the body. CGI turns `Proxy` into
 /// `HTTP_PROXY`, through which a service would send its own requests (httpoxy). WSGI servers
-/// mistake the names with underscores for their own variables.
+/// mistake the names with underscores for their own variables, or for the request id.
 fn is_never_forwarded(name: &HeaderName) -> bool {
     matches!(
         name.as_str(),
         "expect" | "proxy" | "transfer_encoding" | "content_length" | "script_name" | "path_info"
-    )
+    ) || name != "x-request-id" && as_services_read(name).eq("x-request-id".bytes())
 }
 
 /// Some servers merge trailers into the headers. Without `Trailer`, no trailer is sent to them.
@@ -296,11 +296,15 @@ pub fn name_only_client(headers: &mut HeaderMap, client: Option<IpAddr>) {
     }
 }
 
-/// Whether services trust this field as having been set by a proxy. CGI, WSGI and PHP treat `_` as
-/// `-`, and PHP does the same with `.`.
+/// The bytes of a name as a service may read it. CGI, WSGI and PHP treat `_` as `-`, and PHP does
+/// the same with `.`.
+fn as_services_read(name: &HeaderName) -> impl Iterator<Item = u8> {
+    name.as_str().bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' })
+}
+
+/// Whether services trust this field as having been set by a proxy.
 fn is_of_a_proxy(name: &HeaderName) -> bool {
-    let spelled =
-        || name.as_str().bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' });
+    let spelled = || as_services_read(name);
     let is = |whole: &str| spelled().eq(whole.bytes());
     let family = "x-forwarded-";
     spelled().take(family.len()).eq(family.bytes())

@@ -63,6 +63,7 @@ async fn instance_and_client_get_the_same_id_which_the_client_cannot_choose() {
     let fields = [
         ("x-request-id", "forged"),
         ("x_request_id", "forged"),
+        ("x.request.id", "forged"),
         ("connection", "x-request-id"),
         ("traceparent", trace),
         ("tracestate", "vendor=1"),
