@@ -16,7 +16,7 @@ fn a_pipeline_file_is_refused_at_the_line_that_is_wrong() {
         (
             "[service.web]\ncommand = [\"x\"]\n[deploy.production]\nwaves = [\"50%\", \"10%\"]\n",
             "swell.toml:4",
-            "grow",
+            "larger than the one before",
         ),
     ];
 
