@@ -43,7 +43,7 @@ fn phrase(difference: &Difference) -> Option<String> {
             targets(bound)
         ),
         Difference::Flags => "its flags were changed after the backup".to_owned(),
-Difference::Secret(name) => format!("the secret {name} was changed after the backup"),
+        Difference::Secret(name) => format!("the secret {name} was changed after the backup"),
         Difference::Migration => "a migration was pending at the time of the backup".to_owned(),
     })
 }

@@ -575,8 +575,8 @@ impl Pipeline {
         // A journal of version 0.1.0 may hold instances of another environment until they stop.
         let is_own = |instance: &&Instance| instance.environment == self.name.environment;
         let instances = self.journal.instances.iter().filter(is_own).filter_map(|instance| {
-// An adopted instance starts with assumed failures, which have no answer.
-let has_answer = self.last.get(&instance.id).is_some_and(|seen| seen.probe.is_some());
+            // An adopted instance starts with assumed failures, which have no answer.
+            let has_answer = self.last.get(&instance.id).is_some_and(|seen| seen.probe.is_some());
             Some(InstanceObserved {
                 service: instance.service.clone(),
                 release: instance.release.clone(),
@@ -585,7 +585,7 @@ let has_answer = self.last.get(&instance.id).is_some_and(|seen| seen.probe.is_so
                 state: decide::instance_state(&view, instance)?,
                 restarts: instance.restarts,
                 has_data: instance.has_data(),
-fails_probe: has_answer && decide::fails_probe(&view, instance),
+                fails_probe: has_answer && decide::fails_probe(&view, instance),
             })
         });
 

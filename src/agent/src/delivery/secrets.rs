@@ -1,7 +1,12 @@
 //! The secrets of one deployment on this target. They are fetched for each assignment and stored
 //! sealed, so that instances can start without servers.
 
-use std::{collections::{BTreeMap, BTreeSet}, fs, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +23,9 @@ use swell_system::{
 };
 use swell_values::{
     digest::Digest,
-    ids::{EnvironmentName, ReleaseId, SecretName}, units::Timestamp,
+    ids::{EnvironmentName, ReleaseId, SecretName},
     secret::{AttemptSecrets, SET_AT_HEADER, VALUE_BYTES_MAX},
+    units::Timestamp,
 };
 use swell_wire::desired::{DesiredRelease, DesiredService};
 
@@ -141,11 +147,11 @@ impl Secrets {
         self.deliveries.retain(|delivery| !delivery.values.is_empty());
     }
 
-/// When the version of each secret of `release` was set.
-pub fn set_at(&self, release: &ReleaseId) -> BTreeMap<SecretName, Timestamp> {
-let delivery = self.deliveries.iter().rfind(|delivery| delivery.release == *release);
-delivery.map(|delivery| delivery.set_at.clone()).unwrap_or_default()
-}
+    /// When the version of each secret of `release` was set.
+    pub fn set_at(&self, release: &ReleaseId) -> BTreeMap<SecretName, Timestamp> {
+        let delivery = self.deliveries.iter().rfind(|delivery| delivery.release == *release);
+        delivery.map(|delivery| delivery.set_at.clone()).unwrap_or_default()
+    }
 
     /// The values that the service of `instance` names.
     pub fn of(&self, instance: &Instance) -> Result<ShimSecrets, Refusal> {
@@ -233,7 +239,7 @@ pub(crate) async fn fetch(
     let mut first = None;
     for server in &origin.servers {
         match ask(origin, server, desired).await {
-Ok(delivery) => return Ok(Delivery { assigned_by, ..delivery }),
+            Ok(delivery) => return Ok(Delivery { assigned_by, ..delivery }),
             Err(error) if error.retryable => first = first.or(Some(error)),
             Err(error) => return Err(error),
         }
@@ -280,8 +286,8 @@ async fn ask(
         });
     }
 
-let times = response.headers().get(SET_AT_HEADER).and_then(|times| times.to_str().ok());
-let times = times.unwrap_or_default().to_owned();
+    let times = response.headers().get(SET_AT_HEADER).and_then(|times| times.to_str().ok());
+    let times = times.unwrap_or_default().to_owned();
     // Drop the parser's message, because it may quote a secret.
     let values = rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
         .map_err(|_| away("the response is malformed".to_owned()))?;
@@ -291,15 +297,26 @@ let times = times.unwrap_or_default().to_owned();
                 .to_owned(),
         ));
     }
-Ok(Delivery { release: desired.release.clone(), environment: desired.environment.clone(), artifact: desired.artifact, assigned_by: None, set_at: parse_set_at(&values, &times), values })
+    Ok(Delivery {
+        release: desired.release.clone(),
+        environment: desired.environment.clone(),
+        artifact: desired.artifact,
+        assigned_by: None,
+        set_at: parse_set_at(&values, &times),
+        values,
+    })
 }
 
 fn parse_set_at(values: &AttemptSecrets, header: &str) -> BTreeMap<SecretName, Timestamp> {
-let mut set_at = BTreeMap::new();
-for (name, time) in values.keys().zip(header.split(',')) {
-if let Ok(name) = name.parse() && let Ok(time) = time.parse() { set_at.insert(name, Timestamp(time)); }
-}
-set_at
+    let mut set_at = BTreeMap::new();
+    for (name, time) in values.keys().zip(header.split(',')) {
+        if let Ok(name) = name.parse()
+            && let Ok(time) = time.parse()
+        {
+            set_at.insert(name, Timestamp(time));
+        }
+    }
+    set_at
 }
 
 #[cfg(test)]
@@ -316,7 +333,9 @@ mod tests {
             release: name("shop@1"),
             environment: name("live"),
             artifact,
-            assigned_by: None, values, set_at: BTreeMap::new(),
+            assigned_by: None,
+            values,
+            set_at: BTreeMap::new(),
         };
         Secrets { deliveries: vec![delivery], is_unsaved: false }
     }

@@ -173,15 +173,16 @@ impl BoundData {
 impl Directory {
     fn is_empty(&self) -> bool {
         self.found.as_ref().is_none_or(|found| found.entry_owners.is_empty())
-}
+    }
 
-/// Whether another directory has taken the place of the one that the binding has used. That
-/// does not count inside another of `all`, where the service itself may have done it.
-fn is_replaced(&self, all: &[Self]) -> bool {
-let Some(before) = self.used.and_then(|used| used.identity) else { return false };
-let is_nested = all.iter().any(|outer| outer.path != self.path && self.path.starts_with(&outer.path));
-!is_nested && self.found.as_ref().is_some_and(|found| found.identity != before)
-}
+    /// Whether another directory has taken the place of the one that the binding has used. That
+    /// does not count inside another of `all`, where the service itself may have done it.
+    fn is_replaced(&self, all: &[Self]) -> bool {
+        let Some(before) = self.used.and_then(|used| used.identity) else { return false };
+        let is_nested =
+            all.iter().any(|outer| outer.path != self.path && self.path.starts_with(&outer.path));
+        !is_nested && self.found.as_ref().is_some_and(|found| found.identity != before)
+    }
 }
 
 /// Refuses to open `directory`, which is one of `all` the directories of a service. Pure.
@@ -373,23 +374,23 @@ mod tests {
         open(root, &copied).unwrap();
     }
 
-#[test]
-fn copy_in_place_of_the_data_is_refused_until_a_person_confirms_it() {
-let root = tempfile::tempdir().unwrap();
-let root = root.path();
-fs::create_dir_all(root.join("copy/rows")).unwrap();
-// Times of creation are coarse, so two directories can have the same.
-fs::create_dir(root.join("db")).unwrap();
-while identity_at(&root.join("db")) == identity_at(&root.join("copy")) {
-fs::remove_dir(root.join("db")).unwrap();
-fs::create_dir(root.join("db")).unwrap();
-}
-open(root, &binding(1)).unwrap();
+    #[test]
+    fn copy_in_place_of_the_data_is_refused_until_a_person_confirms_it() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        fs::create_dir_all(root.join("copy/rows")).unwrap();
+        // Times of creation are coarse, so two directories can have the same.
+        fs::create_dir(root.join("db")).unwrap();
+        while identity_at(&root.join("db")) == identity_at(&root.join("copy")) {
+            fs::remove_dir(root.join("db")).unwrap();
+            fs::create_dir(root.join("db")).unwrap();
+        }
+        open(root, &binding(1)).unwrap();
 
-fs::rename(root.join("copy"), root.join("db")).unwrap();
-assert!(open(root, &binding(1)).unwrap_err().contains("not the one that was last used"));
-open(root, &DesiredData { existing: ["db".to_owned()].into(), ..binding(2) }).unwrap();
-}
+        fs::rename(root.join("copy"), root.join("db")).unwrap();
+        assert!(open(root, &binding(1)).unwrap_err().contains("not the one that was last used"));
+        open(root, &DesiredData { existing: ["db".to_owned()].into(), ..binding(2) }).unwrap();
+    }
 
     #[test]
     fn only_the_first_use_of_an_empty_start_refuses_files() {

@@ -171,7 +171,7 @@ mod tests {
             state,
             restarts: 0,
             has_data: false,
-fails_probe: false,
+            fails_probe: false,
         };
 
         let report = Report {

@@ -1,7 +1,11 @@
 //! Delivers the values of secrets to machines, as a MessagePack map by name. A runner gets the
 //! secrets of its live attempt. An agent gets those of a release that runs in its environment.
 
-use axum::{response::{IntoResponse as _, Response}, body::Bytes, extract::State};
+use axum::{
+    body::Bytes,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
 use futures::future::try_join_all;
 use hyper::StatusCode;
 
@@ -81,9 +85,9 @@ pub async fn to_agent(
         })
         .await?;
     let reads: Vec<_> = granted.iter().map(|one| app.secrets.value(one)).collect();
-let body = encode(&granted, try_join_all(reads).await?)?;
-let set_at = Vec::from_iter(granted.iter().map(|one| one.version.created_at.0.to_string()));
-Ok(([(SET_AT_HEADER, set_at.join(","))], body).into_response())
+    let body = encode(&granted, try_join_all(reads).await?)?;
+    let set_at = Vec::from_iter(granted.iter().map(|one| one.version.created_at.0.to_string()));
+    Ok(([(SET_AT_HEADER, set_at.join(","))], body).into_response())
 }
 
 pub(super) fn encode(granted: &[Granted], values: Vec<SecretValue>) -> Result<Vec<u8>, Problem> {

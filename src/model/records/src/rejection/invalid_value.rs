@@ -30,7 +30,11 @@ pub enum InvalidValue {
     #[error("{target} is not a target of {environment}")]
     DestinationOutside { environment: EnvironmentName, target: TargetName },
     #[error("{service} selects {}, which {target} lacks", joined_labels(.select))]
-    DestinationNotSelected { service: ServiceName, select: BTreeMap<String, String>, target: TargetName },
+    DestinationNotSelected {
+        service: ServiceName,
+        select: BTreeMap<String, String>,
+        target: TargetName,
+    },
 }
 
 impl InvalidValue {
@@ -41,13 +45,21 @@ impl InvalidValue {
             Self::ReusableJoinToken => "create such a token with `swell cluster token`",
             Self::Relabeled(_) => "join with its current labels",
             Self::InstanceCount => "choose a number in that range, or undeploy the pipeline",
-            Self::SourceWithoutData { .. } | Self::SourceAmbiguous(_) => "name a target with --from; `swell status PIPELINE` shows where the data is",
-            Self::DestinationTaken { .. } | Self::DestinationOutside { .. } => "name another target with --to",
-            Self::DestinationNotSelected { .. } => "add the labels with `swell fleet label`, or name another target with --to",
+            Self::SourceWithoutData { .. } | Self::SourceAmbiguous(_) => {
+                "name a target with --from; `swell status PIPELINE` shows where the data is"
+            }
+            Self::DestinationTaken { .. } | Self::DestinationOutside { .. } => {
+                "name another target with --to"
+            }
+            Self::DestinationNotSelected { .. } => {
+                "add the labels with `swell fleet label`, or name another target with --to"
+            }
         }
     }
 }
 
 impl From<InvalidValue> for RuleError {
-    fn from(value: InvalidValue) -> Self { Rejection::InvalidValue(value).into() }
+    fn from(value: InvalidValue) -> Self {
+        Rejection::InvalidValue(value).into()
+    }
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use swell_values::{
     digest::Digest,
-    ids::{DeploymentId, PortName, ReleaseId, SecretName, ServiceName, TargetName}, units::Timestamp,
+    ids::{DeploymentId, PortName, ReleaseId, SecretName, ServiceName, TargetName},
+    units::Timestamp,
 };
 
 use crate::flag::FlagValues;

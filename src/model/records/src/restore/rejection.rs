@@ -26,7 +26,9 @@ pub enum RestoreRejection {
     DataUnlocated { deployment: DeploymentId, service: ServiceName },
     #[error("targets report the data of service {service} in another place than the backup does")]
     DataConflict { deployment: DeploymentId, service: ServiceName },
-    #[error("the secret {name} was changed after the backup, and the release would get its old value")]
+    #[error(
+        "the secret {name} was changed after the backup, and the release would get its old value"
+    )]
     StaleSecret { name: SecretName, version: u32 },
     #[error("the task began before the cluster was restored")]
     EarlierTask,

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
-use swell_values::{ids::{DeploymentId, GatewayId, ReleaseId, SecretName, ServiceName, TargetName}, units::Timestamp};
+use swell_values::{
+    ids::{DeploymentId, GatewayId, ReleaseId, SecretName, ServiceName, TargetName},
+    units::Timestamp,
+};
 
 use super::HeldService;
 use crate::tables::{Key, ReadTables, Record, Table, TablesError};

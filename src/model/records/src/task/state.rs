@@ -174,7 +174,13 @@ impl TaskHistory {
         let empty = Self {
             pipeline: pipeline.clone(),
             environment: environment.clone(),
-            runs: Vec::new(), open: Vec::new(), migrations: Vec::new(), schedules: BTreeMap::new(), may_lack_migrations: false, skipped_migrations: Vec::new() };
+            runs: Vec::new(),
+            open: Vec::new(),
+            migrations: Vec::new(),
+            schedules: BTreeMap::new(),
+            may_lack_migrations: false,
+            skipped_migrations: Vec::new(),
+        };
         Ok(tables.get(&empty.key())?.unwrap_or(empty))
     }
 

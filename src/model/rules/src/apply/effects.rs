@@ -13,7 +13,10 @@ use swell_records::{
 use swell_values::{ids::ServiceName, principal::Principal};
 
 use super::tried;
-use crate::{placement::{AssignedInstances, AssignedService, Reported}, rollout::canary};
+use crate::{
+    placement::{AssignedInstances, AssignedService, Reported},
+    rollout::canary,
+};
 
 /// Lists how `action` would change the instances of each service. Empty if it would be rejected.
 ///
@@ -43,7 +46,10 @@ pub fn effects<T: ReadTables>(
             }
             let mut assigned = AssignedInstances::of(&after, &new)?.services;
             if let Some(rollout) =
-                old.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten() && !has_next_canary(&after, &rollout)? { all.extend(stranded(&rollout, assigned.values()));
+                old.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten()
+                && !has_next_canary(&after, &rollout)?
+            {
+                all.extend(stranded(&rollout, assigned.values()));
             }
             for (service, before) in AssignedInstances::of(tables, &old)?.services {
                 let now = assigned.remove(&service).unwrap_or_default();
@@ -56,10 +62,10 @@ pub fn effects<T: ReadTables>(
 
 /// Whether another target becomes the canary, once the leaving targets have left.
 fn has_next_canary<T: ReadTables>(tables: &T, rollout: &Rollout) -> Result<bool, TablesError> {
-let environment: Option<Environment> = tables.get(&key(rollout.environment.as_str()))?;
-let leaving = environment.map(|environment| environment.leaving).unwrap_or_default();
-let staying = members(tables, &rollout.environment)? - leaving;
-Ok(canary::replacement(tables, rollout, &staying)?.is_some())
+    let environment: Option<Environment> = tables.get(&key(rollout.environment.as_str()))?;
+    let leaving = environment.map(|environment| environment.leaving).unwrap_or_default();
+    let staying = members(tables, &rollout.environment)? - leaving;
+    Ok(canary::replacement(tables, rollout, &staying)?.is_some())
 }
 
 /// Says so if no instance stays on the targets of a rollout's first wave.

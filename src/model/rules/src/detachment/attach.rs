@@ -22,7 +22,7 @@ pub(crate) fn detach<T: Tables>(
 ) -> Result<(), RuleError> {
     deployment.detached = Some(Box::new(detachment));
     announce(context, deployment, EventKind::EnvironmentPipelineDetached);
-task::lifecycle::doubt_migrations(context, &deployment.id())
+    task::lifecycle::doubt_migrations(context, &deployment.id())
 }
 
 /// Gives a deployment its recorded assignments back, if they are what its targets run.
@@ -106,7 +106,7 @@ pub(crate) fn undeployed<T: Tables>(
         restore.undeployed.insert(deployment.id());
         context.tables.put(&restore)?;
     }
-task::lifecycle::forget_skipped_migrations(context, &deployment.id())
+    task::lifecycle::forget_skipped_migrations(context, &deployment.id())
 }
 
 pub(crate) fn flags_of<T: ReadTables>(

@@ -98,7 +98,7 @@ pub(super) fn differences<T: ReadTables>(
         });
     }
     found.extend(detachment.has_other_flags.then_some(Difference::Flags));
-found.extend(detachment.lost_secrets.keys().cloned().map(Difference::Secret));
+    found.extend(detachment.lost_secrets.keys().cloned().map(Difference::Secret));
     found.extend(detachment.was_migrating.then_some(Difference::Migration));
     Ok(found)
 }

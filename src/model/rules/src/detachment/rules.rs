@@ -21,7 +21,16 @@ use swell_records::{
 use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, TargetName, TaskId};
 
 use super::{Difference, attach::detach, difference::differences};
-use crate::{secret::{access::Granted, versions::{self, Pins}}, access::check_operator, context::Context, placement, task};
+use crate::{
+    access::check_operator,
+    context::Context,
+    placement,
+    secret::{
+        access::Granted,
+        versions::{self, Pins},
+    },
+    task,
+};
 
 /// Refuses an action that needs to know what a detached deployment should run.
 pub(crate) fn check_action<T: ReadTables>(tables: &T, action: &Action) -> Result<(), RuleError> {
@@ -132,11 +141,12 @@ pub(crate) fn check_automatic<T: ReadTables>(
         return Err(detached(deployment));
     }
     if is_uncertain(tables, deployment, release)? {
-        return Err(RestoreRejection::Unreported(deployment.environment.clone()).into()); }
-if is_migration_doubtful(tables, &deployment.environment, release)? {
-return Err(migration_undecided(&deployment.environment, release));
-}
-Ok(())
+        return Err(RestoreRejection::Unreported(deployment.environment.clone()).into());
+    }
+    if is_migration_doubtful(tables, &deployment.environment, release)? {
+        return Err(migration_undecided(&deployment.environment, release));
+    }
+    Ok(())
 }
 
 /// Checks a person's deploy that may be the first after a restore, and records the answers.
@@ -149,7 +159,9 @@ pub(crate) fn admit_deploy<T: Tables>(
     let Some(restore) = Restore::load(context.tables)? else { return Ok(()) };
     let mut deployment = context.deployment(environment, &release.pipeline)?;
     let release = context.release(release)?;
-    if !is_uncertain(context.tables, &deployment, &release)? { return settle_migration(context, &deployment, &release, consent.migration); }
+    if !is_uncertain(context.tables, &deployment, &release)? {
+        return settle_migration(context, &deployment, &release, consent.migration);
+    }
     if !deployment.is_detached() {
         detach(context, &mut deployment, Detachment::default())?;
     }
@@ -166,27 +178,36 @@ pub(crate) fn admit_deploy<T: Tables>(
         check_data_located(context.tables, &deployment, &detachment, &release)?;
     }
 
-check_secrets(context.tables, &deployment, &detachment, &release)?;
-settle_migration(context, &deployment, &release, consent.migration)?;
-context.put_deployment(&mut deployment)
+    check_secrets(context.tables, &deployment, &detachment, &release)?;
+    settle_migration(context, &deployment, &release, consent.migration)?;
+    context.put_deployment(&mut deployment)
 }
 
-fn check_may_answer<T: Tables>(context: &Context<'_, T>, environment: &EnvironmentName) -> Result<(), RuleError> {
-let what = "answer the questions of a restore";
-check_operator(&context.environment(environment)?, &context.principal, what)?;
-Ok(())
+fn check_may_answer<T: Tables>(
+    context: &Context<'_, T>,
+    environment: &EnvironmentName,
+) -> Result<(), RuleError> {
+    let what = "answer the questions of a restore";
+    check_operator(&context.environment(environment)?, &context.principal, what)?;
+    Ok(())
 }
 
 /// Refuses a release that would get an older version of a secret than the targets have.
-fn check_secrets<T: ReadTables>(tables: &T, deployment: &Deployment, detachment: &Detachment, release: &Release) -> Result<(), RuleError> {
-let decided = versions::decide(tables, release, &deployment.environment, Some(deployment), Pins::new())?;
-let Some((_, granted)) = decided else { return Ok(()) };
-for Granted { name, version } in granted {
-if detachment.lost_secrets.get(&name).is_some_and(|lost| version.created_at < *lost) {
-return Err(RestoreRejection::StaleSecret { name, version: version.number }.into());
-}
-}
-Ok(())
+fn check_secrets<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    detachment: &Detachment,
+    release: &Release,
+) -> Result<(), RuleError> {
+    let decided =
+        versions::decide(tables, release, &deployment.environment, Some(deployment), Pins::new())?;
+    let Some((_, granted)) = decided else { return Ok(()) };
+    for Granted { name, version } in granted {
+        if detachment.lost_secrets.get(&name).is_some_and(|lost| version.created_at < *lost) {
+            return Err(RestoreRejection::StaleSecret { name, version: version.number }.into());
+        }
+    }
+    Ok(())
 }
 
 /// Refuses code that is older than the fleet's. The backup's code is suspect, even if it was built
@@ -248,32 +269,43 @@ fn check_data_located<T: ReadTables>(
 }
 
 /// Asks about a migration that may have run before the restore, and records the answer.
-fn settle_migration<T: Tables>(context: &mut Context<'_, T>, deployment: &Deployment, release: &Release, choice: Option<MigrationChoice>) -> Result<(), RuleError> {
-// An answer holds only for the deploy that it was given for.
-if deployment.rollout.is_none() {
-task::lifecycle::forget_skipped_migrations(context, &deployment.id())?;
-}
-let environment = &deployment.environment;
-if !is_migration_doubtful(context.tables, environment, release)? { return Ok(()); }
+fn settle_migration<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &Deployment,
+    release: &Release,
+    choice: Option<MigrationChoice>,
+) -> Result<(), RuleError> {
+    // An answer holds only for the deploy that it was given for.
+    if deployment.rollout.is_none() {
+        task::lifecycle::forget_skipped_migrations(context, &deployment.id())?;
+    }
+    let environment = &deployment.environment;
+    if !is_migration_doubtful(context.tables, environment, release)? {
+        return Ok(());
+    }
 
-let choice = choice.ok_or_else(|| migration_undecided(environment, release))?;
-check_may_answer(context, environment)?;
-match choice {
-MigrationChoice::Run => Ok(()),
-MigrationChoice::Skip => task::lifecycle::skip_migration(context, release, environment),
-}
+    let choice = choice.ok_or_else(|| migration_undecided(environment, release))?;
+    check_may_answer(context, environment)?;
+    match choice {
+        MigrationChoice::Run => Ok(()),
+        MigrationChoice::Skip => task::lifecycle::skip_migration(context, release, environment),
+    }
 }
 
 /// Whether `release` would run a migration that may have run before the restore. Targets that run
 /// what the backup says do not rule that out, because a rollback undoes no migration.
-fn is_migration_doubtful<T: ReadTables>(tables: &T, environment: &EnvironmentName, release: &Release) -> Result<bool, TablesError> {
-Ok(task::lifecycle::needs_migration(tables, release, environment)?
-&& TaskHistory::load(tables, &release.id.pipeline, environment)?.may_lack_migrations)
+fn is_migration_doubtful<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+    release: &Release,
+) -> Result<bool, TablesError> {
+    Ok(task::lifecycle::needs_migration(tables, release, environment)?
+        && TaskHistory::load(tables, &release.id.pipeline, environment)?.may_lack_migrations)
 }
 
 fn migration_undecided(environment: &EnvironmentName, release: &Release) -> RuleError {
-let task = release.file.deploy_to(environment).before.clone().unwrap_or_default();
-RestoreRejection::Migration { release: release.id.clone(), task }.into()
+    let task = release.file.deploy_to(environment).before.clone().unwrap_or_default();
+    RestoreRejection::Migration { release: release.id.clone(), task }.into()
 }
 
 fn detached(deployment: &Deployment) -> RuleError {

@@ -21,11 +21,9 @@ use swell_values::{
     units::{Millis, Timestamp},
 };
 
-use crate::{
-    token::{
-        admission::{CLAIM_BYTES_MAX, NAMESAKES_MAX, is_own_address},
-        apply::check_grant,
-    },
+use crate::token::{
+    admission::{CLAIM_BYTES_MAX, NAMESAKES_MAX, is_own_address},
+    apply::check_grant,
 };
 
 /// The region and the zone of an agent that names none.

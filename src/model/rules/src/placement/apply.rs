@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swell_pipeline_file::INSTANCES_MAX;
-use swell_records::{restore::RestoreRejection, 
+use swell_records::{
     event::{DataKey, EventKind},
     fleet::existing_of,
     placement::{BoundData, PlacementAction, PlacementRejection, state::Scale},
     rejection::{InvalidValue, Rejection, RuleError},
+    restore::RestoreRejection,
     tables::Tables,
 };
 use swell_values::{
@@ -19,10 +20,7 @@ use super::{
     AssignedInstances, decide::LiveService, departures, live_services, moves,
     rollouts::check_lower_count, update,
 };
-use crate::{
-    access::check_operator,
-    context::Context,
-};
+use crate::{access::check_operator, context::Context};
 
 pub(crate) fn apply<T: Tables>(
     context: &mut Context<'_, T>,

@@ -63,7 +63,11 @@ fn source<T: Tables>(
     if let Some(name) = &request.from {
         let from = context.target(name)?.index;
         if !owners.contains(from) {
-            return Err(InvalidValue::SourceWithoutData { service: request.service.clone(), target: name.clone() }.into());
+            return Err(InvalidValue::SourceWithoutData {
+                service: request.service.clone(),
+                target: name.clone(),
+            }
+            .into());
         }
         return Ok(from);
     }
@@ -79,9 +83,7 @@ fn source<T: Tables>(
     let only = |targets: &RoaringBitmap| if targets.len() == 1 { targets.min() } else { None };
 
     let found = oldest_removed.or(removed.min()).or(only(&owners)).or(only(&stopped));
-    found.ok_or_else(|| {
-        InvalidValue::SourceAmbiguous(request.service.clone()).into()
-    })
+    found.ok_or_else(|| InvalidValue::SourceAmbiguous(request.service.clone()).into())
 }
 
 /// The services that use one of the directories of `data` on `target`. They move together.
@@ -144,7 +146,11 @@ fn check_destination<T: ReadTables>(
 
     let pool = Pool::of(tables, &deployment.environment)?;
     if !pool.members.contains(to.index) || pool.leaving.contains(to.index) {
-        return Err(InvalidValue::DestinationOutside { environment: deployment.environment.clone(), target }.into());
+        return Err(InvalidValue::DestinationOutside {
+            environment: deployment.environment.clone(),
+            target,
+        }
+        .into());
     }
     let live = live_services(tables, deployment, None)?;
     if let Some(live) = live.iter().find(|live| live.name == *service)
@@ -152,7 +158,12 @@ fn check_destination<T: ReadTables>(
         && !to.is_selected_by(&live.settings.select)
     {
         let select = live.settings.select.clone();
-        return Err(InvalidValue::DestinationNotSelected { service: service.clone(), select, target }.into());
+        return Err(InvalidValue::DestinationNotSelected {
+            service: service.clone(),
+            select,
+            target,
+        }
+        .into());
     }
     Ok(())
 }

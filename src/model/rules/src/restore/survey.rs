@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use swell_records::{secret::Secret, 
+use swell_records::{
     fleet::{TargetByName, is_member},
     lifecycle::ReleaseNumbers,
     rejection::RuleError,
@@ -13,6 +13,7 @@ use swell_records::{secret::Secret,
         state::number_past,
     },
     rollout::Deployment,
+    secret::Secret,
     tables::{Tables, key},
 };
 use swell_values::ids::{DeploymentId, GatewayId};
@@ -74,7 +75,7 @@ fn add_keeper<T: Tables>(
     let release: Option<Release> = context.tables.get(&release_key(&held.release))?;
     detachment.has_lost_release |= release.is_none_or(|known| known.artifact != held.artifact);
     detachment.has_other_flags |= flags_digest(&flags_of(context.tables, id)?.values) != held.flags;
-add_lost_secrets(context, detachment, held)?;
+    add_lost_secrets(context, detachment, held)?;
     detachment.newest_release = detachment.newest_release.max(held.release.number);
 
     // A target outside the environment must not choose the port at which members get requests.
@@ -95,20 +96,26 @@ add_lost_secrets(context, detachment, held)?;
 
 /// Notes the secrets of which a target has a version that the state lacks. Versions are known by
 /// their times, because a restored cluster uses their numbers again.
-fn add_lost_secrets<T: Tables>(context: &Context<'_, T>, detachment: &mut Detachment, held: &HeldRelease) -> Result<(), RuleError> {
-for (name, set_at) in held.secrets.iter().take(HELD_MAX) {
-let secret: Option<Secret> = context.tables.get(&key(name.as_str()))?;
-let entries = secret.map(|secret| secret.entries).unwrap_or_default();
-let mut versions = entries.iter().flat_map(|entry| &entry.versions);
-let is_known = versions.any(|version| version.created_at == *set_at);
-if is_known || detachment.lost_secrets.len() >= HELD_MAX { continue; }
+fn add_lost_secrets<T: Tables>(
+    context: &Context<'_, T>,
+    detachment: &mut Detachment,
+    held: &HeldRelease,
+) -> Result<(), RuleError> {
+    for (name, set_at) in held.secrets.iter().take(HELD_MAX) {
+        let secret: Option<Secret> = context.tables.get(&key(name.as_str()))?;
+        let entries = secret.map(|secret| secret.entries).unwrap_or_default();
+        let mut versions = entries.iter().flat_map(|entry| &entry.versions);
+        let is_known = versions.any(|version| version.created_at == *set_at);
+        if is_known || detachment.lost_secrets.len() >= HELD_MAX {
+            continue;
+        }
 
-// With a time in the future, setting the secret again would not help.
-let set_at = context.at.min(*set_at);
-let newest = detachment.lost_secrets.entry(name.clone()).or_insert(set_at);
-*newest = set_at.max(*newest);
-}
-Ok(())
+        // With a time in the future, setting the secret again would not help.
+        let set_at = context.at.min(*set_at);
+        let newest = detachment.lost_secrets.entry(name.clone()).or_insert(set_at);
+        *newest = set_at.max(*newest);
+    }
+    Ok(())
 }
 
 pub(super) fn gateway<T: Tables>(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swell_pipeline_file::PipelineFile;
-use swell_records::{secret::{Content, NewVersion, Scope, SecretAction}, task::TaskExit, 
+use swell_records::{
     flag::{FLAGS_WITHHELD, FlagAction, FlagEdit},
     fleet::{
         EnvironmentAction, FleetAction, connected,
@@ -12,12 +12,15 @@ use swell_records::{secret::{Content, NewVersion, Scope, SecretAction}, task::Ta
     release::{Release, release_key},
     restore::{Consent, HeldRelease, HeldService, Inventory, MigrationChoice, RestoreAction},
     rollout::{DeployOptions, Purpose, RolloutAction, RolloutState},
+    secret::{Content, NewVersion, Scope, SecretAction},
     tables::key,
+    task::TaskExit,
 };
-use swell_values::{units::Timestamp, 
+use swell_values::{
     ids::{DeploymentId, ReleaseId, RolloutId},
     principal::Role,
     testing::name,
+    units::Timestamp,
 };
 
 use crate::{
@@ -51,8 +54,13 @@ fn shop() -> DeploymentId {
 fn survey(world: &mut World, target: u32, id: &DeploymentId, release: &str, file: &PipelineFile) {
     let release: ReleaseId = name(release);
     let artifact = artifact(1).digest;
-    let mut held =
-        HeldRelease { release: release.clone(), artifact, flags: None, secrets: [].into(), services: [].into() };
+    let mut held = HeldRelease {
+        release: release.clone(),
+        artifact,
+        flags: None,
+        secrets: [].into(),
+        services: [].into(),
+    };
     let mut instances = Vec::new();
     for (service, settings) in &file.service {
         let has_data = !settings.data.is_empty();
@@ -66,7 +74,7 @@ fn survey(world: &mut World, target: u32, id: &DeploymentId, release: &str, file
             state: InstanceState::Serving,
             restarts: 0,
             has_data,
-fails_probe: false,
+            fails_probe: false,
         });
     }
 
@@ -99,9 +107,17 @@ fn attaches(world: &mut World) -> bool {
 
 /// Requests a deploy, with an answer to the question about its migration.
 fn answer(world: &mut World, release: &ReleaseId, choice: MigrationChoice) -> RolloutId {
-let consent = Some(Consent { migration: Some(choice), ..Consent::default() });
-world.ok(RolloutAction::Create { environment: name("production"), release: release.clone(), purpose: Purpose::Deploy, why: None, if_plan: None, force: false, options: DeployOptions { consent, ..DeployOptions::default() } });
-world.deployment().next.unwrap()
+    let consent = Some(Consent { migration: Some(choice), ..Consent::default() });
+    world.ok(RolloutAction::Create {
+        environment: name("production"),
+        release: release.clone(),
+        purpose: Purpose::Deploy,
+        why: None,
+        if_plan: None,
+        force: false,
+        options: DeployOptions { consent, ..DeployOptions::default() },
+    });
+    world.deployment().next.unwrap()
 }
 
 fn kept(world: &World, target: u32) -> Vec<DeploymentId> {
@@ -238,8 +254,8 @@ fn skipped_migration_is_asked_about_again_if_its_deploy_does_not_succeed() {
     let (mut world, file) = restored(FILE);
     survey_both(&mut world, "shop@5", &file);
     let release = world.release(2, &PipelineFile::parse(MIGRATING).unwrap());
-let rollout = answer(&mut world, &release, MigrationChoice::Skip);
-world.ok(RolloutAction::Abort { rollout, why: None });
+    let rollout = answer(&mut world, &release, MigrationChoice::Skip);
+    world.ok(RolloutAction::Abort { rollout, why: None });
     assert_eq!(world.start(&release, Purpose::Deploy).unwrap_err().code(), "migration_undecided");
 }
 
@@ -286,59 +302,71 @@ fn absent_target_neither_undoes_an_undeploy_nor_detaches_a_later_first_deploy() 
 
 #[test]
 fn first_migration_is_asked_about_although_the_deployment_has_attached_by_itself() {
-for choice in [MigrationChoice::Skip, MigrationChoice::Run] {
-let (mut world, file) = restored(FILE);
-survey_both(&mut world, "shop@1", &file);
-assert!(attaches(&mut world));
-world.deployed(2, &file);
+    for choice in [MigrationChoice::Skip, MigrationChoice::Run] {
+        let (mut world, file) = restored(FILE);
+        survey_both(&mut world, "shop@1", &file);
+        assert!(attaches(&mut world));
+        world.deployed(2, &file);
 
-let migrating = PipelineFile::parse(&format!("{MIGRATING}auto = ['main']")).unwrap();
-let release = world.release(3, &migrating);
-assert_eq!(world.deployment().next, None);
-let refusal = world.start(&release, Purpose::Deploy).unwrap_err();
-assert_eq!(refusal.code(), "migration_undecided");
+        let migrating = PipelineFile::parse(&format!("{MIGRATING}auto = ['main']")).unwrap();
+        let release = world.release(3, &migrating);
+        assert_eq!(world.deployment().next, None);
+        let refusal = world.start(&release, Purpose::Deploy).unwrap_err();
+        assert_eq!(refusal.code(), "migration_undecided");
 
-let rollout = answer(&mut world, &release, choice);
-if choice == MigrationChoice::Run {
-assert_eq!(world.drive(rollout), "task");
-world.finish_run(TaskExit::Status(0));
-}
-assert_eq!(world.drive(rollout), "deployed");
-world.release(4, &migrating);
-assert!(world.deployment().next.is_some(), "one answer is enough");
-}
+        let rollout = answer(&mut world, &release, choice);
+        if choice == MigrationChoice::Run {
+            assert_eq!(world.drive(rollout), "task");
+            world.finish_run(TaskExit::Status(0));
+        }
+        assert_eq!(world.drive(rollout), "deployed");
+        world.release(4, &migrating);
+        assert!(world.deployment().next.is_some(), "one answer is enough");
+    }
 }
 
 /// Adds a version to the secret `db`, and returns its time.
 fn set_secret(world: &mut World) -> Timestamp {
-let scope = Scope { pipelines: [name("shop")].into(), services: true, ..Scope::default() };
-world.ok(SecretAction::Set { name: name("db"), environment: None, version: Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true }), scope: Some(Box::new(scope)), why: None });
-world.now
+    let scope = Scope { pipelines: [name("shop")].into(), services: true, ..Scope::default() };
+    world.ok(SecretAction::Set {
+        name: name("db"),
+        environment: None,
+        version: Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true }),
+        scope: Some(Box::new(scope)),
+        why: None,
+    });
+    world.now
 }
 
 #[test]
 fn secret_that_changed_after_the_backup_must_be_set_again() {
-let text = FILE.replace("[service.web]", "[service.web]\nsecrets.DB = 'db'");
-let (mut backup, file) = World::with_fleet(2, &text);
-let known = set_secret(&mut backup);
-backup.deployed(1, &file);
-restore(&mut backup);
-let holding = |set_at| {
-let mut world = backup.clone();
-let held = HeldRelease { release: name("shop@1"), artifact: artifact(1).digest, flags: None, secrets: [(name("db"), set_at)].into(), services: [].into() };
-let inventory = Inventory { deployments: [(shop(), held)].into(), last_rollout: 0 };
-world.ok(RestoreAction::SurveyTarget { target: 0, inventory });
-survey_both(&mut world, "shop@1", &file);
-world
-};
-assert!(attaches(&mut holding(known)));
+    let text = FILE.replace("[service.web]", "[service.web]\nsecrets.DB = 'db'");
+    let (mut backup, file) = World::with_fleet(2, &text);
+    let known = set_secret(&mut backup);
+    backup.deployed(1, &file);
+    restore(&mut backup);
+    let holding = |set_at| {
+        let mut world = backup.clone();
+        let held = HeldRelease {
+            release: name("shop@1"),
+            artifact: artifact(1).digest,
+            flags: None,
+            secrets: [(name("db"), set_at)].into(),
+            services: [].into(),
+        };
+        let inventory = Inventory { deployments: [(shop(), held)].into(), last_rollout: 0 };
+        world.ok(RestoreAction::SurveyTarget { target: 0, inventory });
+        survey_both(&mut world, "shop@1", &file);
+        world
+    };
+    assert!(attaches(&mut holding(known)));
 
-for set_at in [backup.now, Timestamp(u64::MAX)] {
-let mut world = holding(set_at);
-assert!(!attaches(&mut world));
-let release = world.release(2, &file);
-assert_eq!(world.start(&release, Purpose::Deploy).unwrap_err().code(), "secret_stale");
-set_secret(&mut world);
-world.start(&release, Purpose::Deploy).unwrap();
-}
+    for set_at in [backup.now, Timestamp(u64::MAX)] {
+        let mut world = holding(set_at);
+        assert!(!attaches(&mut world));
+        let release = world.release(2, &file);
+        assert_eq!(world.start(&release, Purpose::Deploy).unwrap_err().code(), "secret_stale");
+        set_secret(&mut world);
+        world.start(&release, Purpose::Deploy).unwrap();
+    }
 }

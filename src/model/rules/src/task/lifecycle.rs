@@ -2,11 +2,12 @@
 //! pipeline or environment is renamed or removed.
 
 use swell_pipeline_file::Task;
-use swell_records::{restore::Restore, 
+use swell_records::{
     event::{DataKey, EventKind},
     gate::Gate,
     rejection::{Rejection, RuleError},
     release::Release,
+    restore::Restore,
     rollout::RolloutHead,
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     task::{Migration, Schedule, TaskExit, TaskHistory, TaskRun, TaskState, Trigger},
@@ -84,37 +85,50 @@ pub(crate) fn skip_migration<T: Tables>(
         command: command_digest(&task),
     };
     let mut history = TaskHistory::load(context.tables, &release.id.pipeline, environment)?;
-history.skipped_migrations.push(done.run);
-history.migrations.insert(0, done);
-Ok(context.tables.put(&history)?)
+    history.skipped_migrations.push(done.run);
+    history.migrations.insert(0, done);
+    Ok(context.tables.put(&history)?)
 }
 
 /// Undoes [`skip_migration`] for deploys that did not succeed.
-pub(crate) fn forget_skipped_migrations<T: Tables>(context: &mut Context<'_, T>, id: &DeploymentId) -> Result<(), RuleError> {
-let mut history = TaskHistory::load(context.tables, &id.pipeline, &id.environment)?;
-let skipped = std::mem::take(&mut history.skipped_migrations);
-if skipped.is_empty() { return Ok(()); }
-history.migrations.retain(|done| !skipped.contains(&done.run));
-Ok(context.tables.put(&history)?)
+pub(crate) fn forget_skipped_migrations<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: &DeploymentId,
+) -> Result<(), RuleError> {
+    let mut history = TaskHistory::load(context.tables, &id.pipeline, &id.environment)?;
+    let skipped = std::mem::take(&mut history.skipped_migrations);
+    if skipped.is_empty() {
+        return Ok(());
+    }
+    history.migrations.retain(|done| !skipped.contains(&done.run));
+    Ok(context.tables.put(&history)?)
 }
 
 /// Notes that a restore may have lost the record of migrations.
-pub(crate) fn doubt_migrations<T: Tables>(context: &mut Context<'_, T>, id: &DeploymentId) -> Result<(), RuleError> {
-let history = TaskHistory::load(context.tables, &id.pipeline, &id.environment)?;
-Ok(context.tables.put(&TaskHistory { may_lack_migrations: true, ..history })?)
+pub(crate) fn doubt_migrations<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: &DeploymentId,
+) -> Result<(), RuleError> {
+    let history = TaskHistory::load(context.tables, &id.pipeline, &id.environment)?;
+    Ok(context.tables.put(&TaskHistory { may_lack_migrations: true, ..history })?)
 }
 
 /// Ends that doubt if the migration of `deployed` was run or skipped after the restore.
-pub(crate) fn confirm_migrations<T: Tables>(context: &mut Context<'_, T>, deployed: &Release, environment: &EnvironmentName) -> Result<(), RuleError> {
-let Some(restore) = Restore::load(context.tables)? else { return Ok(()) };
-let mut history = TaskHistory::load(context.tables, &deployed.id.pipeline, environment)?;
-let is_answer = |done: &Migration| done.build == deployed.build && done.run.0 >= restore.first_task;
-if history.may_lack_migrations && history.migrations.iter().any(is_answer) {
-history.may_lack_migrations = false;
-history.skipped_migrations.clear();
-context.tables.put(&history)?;
-}
-Ok(())
+pub(crate) fn confirm_migrations<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployed: &Release,
+    environment: &EnvironmentName,
+) -> Result<(), RuleError> {
+    let Some(restore) = Restore::load(context.tables)? else { return Ok(()) };
+    let mut history = TaskHistory::load(context.tables, &deployed.id.pipeline, environment)?;
+    let is_answer =
+        |done: &Migration| done.build == deployed.build && done.run.0 >= restore.first_task;
+    if history.may_lack_migrations && history.migrations.iter().any(is_answer) {
+        history.may_lack_migrations = false;
+        history.skipped_migrations.clear();
+        context.tables.put(&history)?;
+    }
+    Ok(())
 }
 
 /// Keeps a restored deployment from starting tasks: drops its schedules and its queued runs.

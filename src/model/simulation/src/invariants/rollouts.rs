@@ -152,10 +152,12 @@ impl Checks {
         let waves: Vec<_> = rollout.plan.waves.iter().map(|wave| wave.targets.clone()).collect();
         if !waves.is_empty() {
             let planned = self.waves.entry(id).or_insert_with(|| waves.clone());
-if matches!(command.action, Action::Rollout(RolloutAction::ReplaceCanary { .. }))
-&& planned[0].is_disjoint(&history.members(&rollout.environment)) && waves[0].len() == planned[0].len() + 1 {
-planned.clone_from(&waves);
-}
+            if matches!(command.action, Action::Rollout(RolloutAction::ReplaceCanary { .. }))
+                && planned[0].is_disjoint(&history.members(&rollout.environment))
+                && waves[0].len() == planned[0].len() + 1
+            {
+                planned.clone_from(&waves);
+            }
             if *planned != waves && rollout.started_at.is_some() {
                 return Err(format!("6: the waves of {id} have changed"));
             }

@@ -45,7 +45,8 @@ impl DesiredTarget {
             let held = HeldRelease {
                 release: release.release.clone(),
                 artifact: release.artifact,
-                flags: flags(id),secrets: Default::default(),
+                flags: flags(id),
+                secrets: Default::default(),
                 services: services.map(|(name, one)| (name.clone(), describe(one))).collect(),
             };
             inventory.deployments.insert(id.clone(), held);

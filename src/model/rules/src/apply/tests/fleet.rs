@@ -561,7 +561,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
         state: InstanceState::Starting,
         restarts: 0,
         has_data: false,
-fails_probe: false,
+        fails_probe: false,
     };
 
     let report = Report {

@@ -250,10 +250,10 @@ fn target_that_left_the_environment_is_not_waited_for() {
     let (mut world, id, canary, _) = begun();
     world.change_wave(id);
     world.leave(canary);
-let next = decide(&world, id, &set(0..6), &set([]), LATE);
-assert_eq!(next.action, Some(RolloutAction::ReplaceCanary { rollout: id }));
+    let next = decide(&world, id, &set(0..6), &set([]), LATE);
+    assert_eq!(next.action, Some(RolloutAction::ReplaceCanary { rollout: id }));
 
-(0..6).for_each(|target| world.leave(target));
+    (0..6).for_each(|target| world.leave(target));
     assert_eq!(
         *waits(&decide(&world, id, &set(0..6), &set([]), LATE)),
         WaitReason::NoTargetsLeft { wave: 0 }

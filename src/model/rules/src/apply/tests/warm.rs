@@ -42,7 +42,7 @@ fn report_old(deploy: &mut SecondDeploy, target: u32, state: InstanceState) {
         state,
         restarts: 0,
         has_data: false,
-fails_probe: false,
+        fails_probe: false,
     };
 
     let report = Report {

@@ -112,20 +112,23 @@ pub(crate) fn assign_targets<T: Tables>(
 }
 
 /// Repeats the first wave with another target, but without its migration.
-pub(super) fn replace_canary<T: Tables>(context: &mut Context<'_, T>, id: RolloutId) -> Result<Subject, RuleError> {
-let mut rollout = open(context, id, RefusedStep::AssignTargets)?;
-if !rollout.state.is_forward() || rollout.paused.is_some() || rollout.gate == Gate::Before {
-return Err(illegal(&rollout, RefusedStep::AssignTargets));
-}
-let members = members(context.tables, &rollout.environment)?;
-let Some(target) = canary::replacement(context.tables, &rollout, &members)? else {
-return Err(illegal(&rollout, RefusedStep::ChangeOtherTargets));
-};
+pub(super) fn replace_canary<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+) -> Result<Subject, RuleError> {
+    let mut rollout = open(context, id, RefusedStep::AssignTargets)?;
+    if !rollout.state.is_forward() || rollout.paused.is_some() || rollout.gate == Gate::Before {
+        return Err(illegal(&rollout, RefusedStep::AssignTargets));
+    }
+    let members = members(context.tables, &rollout.environment)?;
+    let Some(target) = canary::replacement(context.tables, &rollout, &members)? else {
+        return Err(illegal(&rollout, RefusedStep::ChangeOtherTargets));
+    };
 
-canary::move_to_first_wave(&mut rollout.plan, target);
-let steps = rollout.plan.waves.iter().flat_map(|wave| &wave.steps);
-rollout.step = steps.take_while(|step| step.gate != Gate::Convergence).count() as u32;
-begin_wave(context, rollout)
+    canary::move_to_first_wave(&mut rollout.plan, target);
+    let steps = rollout.plan.waves.iter().flat_map(|wave| &wave.steps);
+    rollout.step = steps.take_while(|step| step.gate != Gate::Convergence).count() as u32;
+    begin_wave(context, rollout)
 }
 
 /// Records how long the current gate has been watched, so that a new leader can continue from
@@ -483,11 +486,15 @@ fn pass<T: Tables>(
         move_to(context, &mut rollout, RolloutState::RollingOut, None)?;
     }
 
-begin_wave(context, rollout)
+    begin_wave(context, rollout)
 }
 
-fn begin_wave<T: Tables>(context: &mut Context<'_, T>, rollout: Rollout) -> Result<Subject, RuleError> {
-context.event(Subject::Rollout(rollout.id), EventKind::RolloutWaveStarted)
+fn begin_wave<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: Rollout,
+) -> Result<Subject, RuleError> {
+    context
+        .event(Subject::Rollout(rollout.id), EventKind::RolloutWaveStarted)
         .data(DataKey::Wave, rollout.wave + 1)
         .data(DataKey::Waves, rollout.plan.waves.len());
     begin_step(context, rollout)

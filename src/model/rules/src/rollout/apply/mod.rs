@@ -41,12 +41,14 @@ pub(crate) fn apply<T: Tables>(
             let purpose = *purpose;
             let if_plan = *if_plan;
             let by = context.principal.clone();
-            if purpose == Purpose::Deploy { detachment::rules::admit_deploy(
-                context,
-                environment,
-                release,
-                options.consent.unwrap_or_default(),
-            )?; }
+            if purpose == Purpose::Deploy {
+                detachment::rules::admit_deploy(
+                    context,
+                    environment,
+                    release,
+                    options.consent.unwrap_or_default(),
+                )?;
+            }
 
             let reason = StartReason::Requested(given(why.as_ref()));
             urgent::request(
@@ -96,7 +98,7 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::BeginRound { rollout, after } => {
             forward::next_round(context, *rollout, *after)
         }
-RolloutAction::ReplaceCanary { rollout } => forward::replace_canary(context, *rollout),
+        RolloutAction::ReplaceCanary { rollout } => forward::replace_canary(context, *rollout),
         RolloutAction::RevertTargets { rollout, targets } => {
             backward::revert_targets(context, *rollout, targets)
         }

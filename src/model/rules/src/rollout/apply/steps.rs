@@ -253,8 +253,8 @@ fn make_stable<T: Tables>(
     hold::lift_after(context, deployment, rollout);
     traffic::complete(context, deployment, rollout)?;
     let release = context.release(&rollout.release)?;
-task::lifecycle::confirm_migrations(context, &release, &rollout.environment)?;
-task::lifecycle::adopt_schedules(context, &release, &rollout.environment)
+    task::lifecycle::confirm_migrations(context, &release, &rollout.environment)?;
+    task::lifecycle::adopt_schedules(context, &release, &rollout.environment)
 }
 
 /// Lifts the quarantine of `release`, if there is one.

@@ -12,13 +12,15 @@ use swell_records::{
     domain::Maintenance,
     gate::Gate,
     release::{Release, release_key},
-    rollout::{Deployment, PauseReason, Rollout, RolloutAction, RolloutHead, Verdict, deployment_key},
+    rollout::{
+        Deployment, PauseReason, Rollout, RolloutAction, RolloutHead, Verdict, deployment_key,
+    },
     tables::{ReadTables, TablesError},
 };
 use swell_values::units::Millis;
 
 use self::conclusion::Conclusion;
-use super::{shared_failure::verdict_on_failure};
+use super::shared_failure::verdict_on_failure;
 
 pub use self::{
     conclusion::OVERTIME,
@@ -110,14 +112,18 @@ pub fn next_check<T: ReadTables>(
 }
 
 /// Turns the failures that the old release shares into suspicions.
-fn review_failures<T: ReadTables>(tables: &T, head: &RolloutHead, concluded: &mut [(Gate, Conclusion)]) -> Result<(), TablesError> {
-for (_, conclusion) in concluded {
-if let (Verdict::Fail, evidence) = conclusion {
-let rollout = Rollout::with_head(tables, head.clone())?;
-*conclusion = verdict_on_failure(tables, &rollout, evidence.clone())?;
-}
-}
-Ok(())
+fn review_failures<T: ReadTables>(
+    tables: &T,
+    head: &RolloutHead,
+    concluded: &mut [(Gate, Conclusion)],
+) -> Result<(), TablesError> {
+    for (_, conclusion) in concluded {
+        if let (Verdict::Fail, evidence) = conclusion {
+            let rollout = Rollout::with_head(tables, head.clone())?;
+            *conclusion = verdict_on_failure(tables, &rollout, evidence.clone())?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether the leader takes readings for `rollout`. Even between two bakes, the leader asks the

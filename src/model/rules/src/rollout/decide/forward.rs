@@ -19,8 +19,10 @@ use crate::{
     port_leases,
     rollout::{
         availability::{at_risk, is_stepwise, max_unavailable, returned},
-        canary, plan::{BatchInput, next_placed_batch},
-        regions::unhealthy_region,shared_failure::verdict_on_failure,
+        canary,
+        plan::{BatchInput, next_placed_batch},
+        regions::unhealthy_region,
+        shared_failure::verdict_on_failure,
     },
 };
 
@@ -50,9 +52,11 @@ pub(super) fn next<T: ReadTables>(
         return too_many_failures(tables, rollout, &wave);
     }
 
-if rollout.gate != Gate::Before && canary::replacement(tables, rollout, &wave.tally.members)?.is_some() {
-return Ok(Next::act(RolloutAction::ReplaceCanary { rollout: rollout.id }));
-}
+    if rollout.gate != Gate::Before
+        && canary::replacement(tables, rollout, &wave.tally.members)?.is_some()
+    {
+        return Ok(Next::act(RolloutAction::ReplaceCanary { rollout: rollout.id }));
+    }
 
     let of_tasks = tasks::next(tables, rollout)?;
     // During the bake, report the bake as the reason to wait, even if a command gate is still
@@ -321,9 +325,13 @@ fn too_many_failures<T: ReadTables>(
     failure(tables, rollout, Evidence::TooManyFailures { failed, max_failures, cause })
 }
 
-fn failure<T: ReadTables>(tables: &T, rollout: &Rollout, evidence: Evidence) -> Result<Next, TablesError> {
-let (found, evidence) = verdict_on_failure(tables, rollout, evidence)?;
-Ok(verdict(rollout, found, evidence))
+fn failure<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    evidence: Evidence,
+) -> Result<Next, TablesError> {
+    let (found, evidence) = verdict_on_failure(tables, rollout, evidence)?;
+    Ok(verdict(rollout, found, evidence))
 }
 
 fn verdict(rollout: &Rollout, verdict: Verdict, evidence: Evidence) -> Next {
