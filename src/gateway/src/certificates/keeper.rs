@@ -198,7 +198,9 @@ impl Keeper {
         });
 
         self.outdated.retain(|host, _| offered_in.contains_key(host));
-        self.is_unsaved |= self.good.len() != count || self.offered_in != offered_in;
+        // A gateway that holds no certificate has nothing to save.
+        let has_changed = self.good.len() != count || self.offered_in != offered_in;
+        self.is_unsaved |= has_changed && count > 0;
         self.offered_in = offered_in;
     }
 
