@@ -87,7 +87,7 @@ fn content(body: &Value) -> String {
     if forms.is_empty() { "no body".to_owned() } else { forms.join(", or ") }
 }
 
-/// The types by name. A page stands for the type of its items, which may have no schema of its own.
+/// The types by name. A page counts as the type of its items, which may have no schema of its own.
 fn named_types(document: &Value) -> BTreeMap<&str, &Value> {
     let mut types = BTreeMap::new();
     for (name, schema) in entries(&document["components"]["schemas"]) {

@@ -58,7 +58,7 @@ pub(crate) struct Wanted<'a> {
     pub entries: &'a [String],
     pub data: &'a DesiredData,
     pub owner: Option<Owner>,
-    /// The command with which a person binds the data here anew, without its last flag.
+    /// The command with which a person binds the data here again, without its last flag.
     pub move_here: &'a str,
 }
 

@@ -10,7 +10,7 @@ use jiff::{Timestamp, fmt::rfc2822::DateTimeParser};
 /// The field in which nginx takes a lifetime, as a bare number.
 const NGINX_EXPIRES: &str = "x-accel-expires";
 
-/// Whether some shared caches obey this field instead of `Cache-Control`.
+/// Whether some shared caches honor this field instead of `Cache-Control`.
 fn is_for_shared_caches(name: &HeaderName) -> bool {
     let name = name.as_str();
     name.ends_with("-cache-control")

@@ -151,7 +151,7 @@ async fn mirror_that_a_power_cut_damaged_is_fetched_anew() {
             assert_eq!(
                 empty_loose_objects(&git_dir, ""),
                 0,
-                "what was fetched anew stays in a pack"
+                "what was fetched again stays in a pack"
             );
         }
     }

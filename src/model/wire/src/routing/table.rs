@@ -120,7 +120,7 @@ impl RoutesHash {
 pub struct ServiceHash(u128);
 
 impl ServiceHash {
-    /// The part of a table's hash that stands for `sites`. Empty sites add nothing, so a table of
+    /// The part of a table's hash that covers `sites`. Empty sites add nothing, so a table of
     /// version 0.1.0 keeps its hash.
     pub fn of_sites(sites: &Sites) -> Self {
         if sites.is_empty() {
