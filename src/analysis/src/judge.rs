@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    concern::Symptom,
     limits::{REQUESTS_MIN, Rules},
     plain,
     report::Report,
@@ -15,13 +16,6 @@ use crate::{
 
 /// The e-value at which a sequential test has enough evidence that it is worth waiting for more.
 const LEANING: f64 = 3.0;
-
-/// The way in which a release is worse.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Symptom {
-    Errors,
-    Latency,
-}
 
 /// The judge's opinion of the new release. The most severe finding that applies is returned. More
 /// severe findings sort first.

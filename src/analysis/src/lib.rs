@@ -15,6 +15,8 @@
 //! - `kayenta`: comparing two series of a metric
 
 mod bounded;
+mod concern;
+mod contrast;
 mod detectable;
 mod failing;
 mod fuse;
@@ -32,10 +34,12 @@ mod statistics;
 mod totals;
 mod wide;
 
+pub use concern::{Concern, Count, Details, RouteFigures, Severity, Symptom};
+pub use contrast::{Contrast, contrast};
 pub use detectable::detectable_error_rate;
 pub use failing::is_failing;
 pub use fuse::Fuse;
-pub use judge::{Assessment, Finding, Symptom, judge};
+pub use judge::{Assessment, Finding, judge};
 pub use limits::{Limits, REQUESTS_MIN, Rules};
 pub use recent::Recent;
 pub use recorder::Recorder;

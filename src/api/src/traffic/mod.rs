@@ -2,6 +2,7 @@
 //! never include the secret of a split.
 
 pub mod analysis;
+pub mod concern;
 pub mod domain;
 pub mod judgment;
 

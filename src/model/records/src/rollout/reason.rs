@@ -5,7 +5,7 @@
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
-use swell_analysis::{Assessment, Weight};
+use swell_analysis::{Assessment, Details, Weight};
 use swell_pipeline_file::{Compare, Thousandths};
 use swell_values::{
     digest::Digest,
@@ -234,6 +234,8 @@ pub struct TrafficEvidence {
     /// The new release's share of the traffic at those gateways.
     pub weight: Weight,
     pub assessment: Assessment,
+    #[serde(default)]
+    pub details: Details,
     /// Time for which gateways measured.
     pub watched: Millis,
     /// Whether the verdict was recorded but not enforced, because of `mode = "shadow"`.
