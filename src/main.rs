@@ -6,14 +6,14 @@ use std::{ffi::OsStr, path::Path, process::ExitCode};
 
 use swell_artifacts::pack::{PackOptions, pack};
 use swell_cli::{Check, Cli, ClusterCommand, Command, Hooks};
-use swell_sandbox::{isolation, shim, volume};
+use swell_sandbox::{isolation, privileges, shim, volume};
 
 /// The global allocator. Through mimalloc's `override` feature, it also serves RocksDB's C++ code.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(code) = shim_command() {
+    if let Some(code) = shim_command().or_else(peer_port_command) {
         return code;
     }
     let Cli { globals, command } = match swell_cli::parse(std::env::args_os()) {
@@ -81,6 +81,19 @@ fn shim_command() -> Option<ExitCode> {
     } else {
         shim::join(dir.as_ref(), command)
     })
+}
+
+/// Runs the process that an agent starts for its peer port. It must stay single-threaded too.
+fn peer_port_command() -> Option<ExitCode> {
+    if std::env::args_os().nth(1)? != OsStr::new(swell_agent::PEER_PORT_COMMAND) {
+        return None;
+    }
+    nix::sys::prctl::set_name(c"swell-peer-port").ok();
+    if let Err(error) = swell_agent::run_peer_port(privileges::drop_all) {
+        eprintln!("error: failed to serve the agent's peer port without privileges: {error}");
+        return Some(ExitCode::FAILURE);
+    }
+    Some(ExitCode::SUCCESS)
 }
 
 fn client(globals: &swell_cli::Globals, command: Command) -> ExitCode {

@@ -46,6 +46,33 @@ fn ask_for_piece(fleet: &Fleet, asking: &str, asked: &str, digest: &str) -> u16 
     })
 }
 
+/// The id of the only process that holds the peer port of `target`, if the port is open.
+fn process_of_peer_port(fleet: &Fleet, target: &str) -> Option<i32> {
+    let mut ss = std::process::Command::new("ss");
+    ss.args(["-Hltnp", &format!("sport = :{PEER_PORT}")]);
+    fleet.machines[target].host(&mut ss);
+    let listing = crate::harness::text(&ss.output().unwrap().stdout);
+    let holders = listing.split("pid=").skip(1).map(|rest| rest.split(',').next().unwrap());
+    let holders: std::collections::BTreeSet<&str> = holders.collect();
+    (holders.len() == 1).then(|| holders.first().unwrap().parse().unwrap())
+}
+
+/// Checks that the peer port of `target` has no privileges, and returns after it is killed.
+fn assert_peer_port_is_separated(fleet: &Fleet, target: &str) {
+    let process = process_of_peer_port(fleet, target).unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+    for line in
+        ["Uid:\t65534\t65534\t65534", "CapPrm:\t0000000000000000", "Seccomp:\t2", "Threads:\t1\n"]
+    {
+        assert!(status.contains(line), "{line} is missing:\n{status}");
+    }
+
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(process), nix::sys::signal::SIGKILL).unwrap();
+    fleet.servers.wait_until("the peer port is back", |_| {
+        process_of_peer_port(fleet, target).is_some_and(|next| next != process)
+    });
+}
+
 #[test]
 fn artifact_spreads_during_the_bake_and_only_to_those_who_may_have_it() {
     enter_network();
@@ -85,6 +112,7 @@ fn artifact_spreads_during_the_bake_and_only_to_those_who_may_have_it() {
     fleet
         .servers
         .wait_until("the revoked agent gets no piece", |_| statuses("web-2") == [403, 403]);
+    assert_peer_port_is_separated(&fleet, "web-1");
     assert_eq!(statuses("web-3"), [200, 200]);
 }
 

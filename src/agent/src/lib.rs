@@ -62,6 +62,8 @@ mod session;
 mod state;
 mod tasks;
 
+pub use swell_distribution::{PEER_PORT_COMMAND, run_peer_port};
+
 pub use self::{
     config::{
         options::{AgentError, AgentOptions, Timing},

@@ -1,17 +1,9 @@
 //! Answers the requests of neighbors. In a regional cache, it also answers the targets of the
 //! region.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::stream;
-use http_body_util::{BodyExt as _, Empty, StreamBody, combinators::UnsyncBoxBody};
-use hyper::{
-    Method, Response, StatusCode,
-    body::Frame,
-    header::{CONNECTION, CONTENT_LENGTH, HeaderValue, RETRY_AFTER},
-    http::request::Parts,
-};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::{sleep, timeout},
@@ -22,17 +14,18 @@ use super::{
     cache::Cache,
     error::{FetchError, SourceError},
     limits::{PIECE_WITHIN, Pacer, Place, Quota, lock},
-    remote::{Reader, TARGET_HEADER},
+    remote::Reader,
+    request::{Area, PeerRequest, Refusal, Wanted},
     state::State,
 };
 use crate::selector::{ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, UPLOAD_WAIT_MS, UPLOADS_MAX};
-use swell_artifacts::lanes::{Lanes, is_early};
+use swell_artifacts::lanes::Lanes;
 use swell_system::error_chain::chain;
 use swell_values::digest::Digest;
 
 /// Uploads are paced in chunks of this size. A shorter chunk is charged the same, so tiny requests
 /// cannot be used to flood.
-const CHUNK_BYTES: usize = 64 << 10;
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
 /// Maximum running or waiting uploads for one neighbor's key. It is below [`UPLOADS_MAX`], so that
 /// a slow neighbor cannot take all slots.
@@ -42,25 +35,11 @@ const NEIGHBOR_UPLOADS_MAX: usize = UPLOADS_MAX - 1;
 /// several artifacts at once.
 const READER_UPLOADS_MAX: usize = 8;
 
-/// Delay before every refusal. It limits the request rate of a connection.
-const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
-
-type PeerResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
-
-enum Refusal {
-    /// The request is not permitted, or is malformed. The connection is closed.
-    Forbidden,
-    Missing,
-    Busy,
-    /// A cache cannot serve this artifact, so the reader should ask the servers.
-    Failed,
-}
-
-#[derive(Clone, Copy)]
-enum Wanted {
-    Manifest,
-    Piece(u32),
-    Announcements,
+/// The body of a successful answer.
+pub(crate) struct Answer {
+    /// In bytes. A stream has none.
+    pub length: Option<usize>,
+    pub chunks: mpsc::Receiver<Bytes>,
 }
 
 /// The slots for one kind of upload.
@@ -104,34 +83,14 @@ impl Answers {
         }
     }
 
-    /// Answers a request from the machine that authenticated with `key`.
-    pub async fn answer(self: Arc<Self>, key: Digest, request: Parts) -> PeerResponse {
-        let answered = match route(&request) {
-            Some(("swarm", digest, wanted)) => self.for_neighbor(key, digest, wanted).await,
-            Some(("cache", digest, wanted)) => self.for_reader(key, digest, wanted, &request).await,
-            _ => Err(Refusal::Forbidden),
-        };
-        let refusal = match answered {
-            Ok(answer) => return answer,
-            Err(refusal) => refusal,
-        };
-        sleep(REFUSAL_PAUSE).await;
-
-        let (status, header) = match refusal {
-            Refusal::Forbidden => {
-                (StatusCode::FORBIDDEN, Some((CONNECTION, HeaderValue::from_static("close"))))
+    pub async fn answer(self: Arc<Self>, request: PeerRequest) -> Result<Answer, Refusal> {
+        let PeerRequest { key, area, artifact, wanted } = request;
+        match area {
+            Area::Swarm => self.for_neighbor(key, artifact, wanted).await,
+            Area::Cache { reader, is_early } => {
+                self.for_reader(Reader { name: reader, key }, artifact, wanted, is_early).await
             }
-            Refusal::Missing => (StatusCode::NOT_FOUND, None),
-            Refusal::Busy => {
-                (StatusCode::SERVICE_UNAVAILABLE, Some((RETRY_AFTER, HeaderValue::from(1))))
-            }
-            Refusal::Failed => (StatusCode::BAD_GATEWAY, None),
-        };
-
-        let mut answer = Response::new(Empty::new().boxed_unsync());
-        *answer.status_mut() = status;
-        answer.headers_mut().extend(header);
-        answer
+        }
     }
 
     async fn for_neighbor(
@@ -139,7 +98,7 @@ impl Answers {
         key: Digest,
         digest: Digest,
         wanted: Wanted,
-    ) -> Result<PeerResponse, Refusal> {
+    ) -> Result<Answer, Refusal> {
         if !self.state.present_plan().permits(key, digest) {
             return Err(Refusal::Forbidden);
         }
@@ -166,17 +125,12 @@ impl Answers {
 
     async fn for_reader(
         self: &Arc<Self>,
-        key: Digest,
+        reader: Reader,
         digest: Digest,
         wanted: Wanted,
-        request: &Parts,
-    ) -> Result<PeerResponse, Refusal> {
-        let name =
-            request.headers.get(TARGET_HEADER).and_then(|name| name.to_str().ok()?.parse().ok());
+        is_early: bool,
+    ) -> Result<Answer, Refusal> {
         let cache = self.cache.clone().ok_or(Refusal::Forbidden)?;
-        let name = name.ok_or(Refusal::Forbidden)?;
-        let reader = Reader { name, key };
-        let is_early = is_early(&request.headers);
 
         // Also refuse if the servers cannot be asked. An unknown machine must not keep a connection
         // open on which it makes the cache query the servers.
@@ -184,8 +138,10 @@ impl Answers {
             return Err(Refusal::Forbidden);
         }
 
-        let places =
-            (self.lanes.enter(is_early).ok_or(Refusal::Busy)?, self.to_readers.begin(key).await?);
+        let places = (
+            self.lanes.enter(is_early).ok_or(Refusal::Busy)?,
+            self.to_readers.begin(reader.key).await?,
+        );
         // Use a separate task, so that a piece is not pulled twice if the first reader to ask for
         // it disconnects.
         let read = tokio::spawn(async move {
@@ -203,7 +159,7 @@ impl Answers {
 
     /// Sends `bytes` at the permitted rate. `places` are released when the upload ends, or after
     /// [`PIECE_WITHIN`] at the latest.
-    fn upload(self: &Arc<Self>, bytes: Bytes, places: impl Send + 'static) -> PeerResponse {
+    fn upload(self: &Arc<Self>, bytes: Bytes, places: impl Send + 'static) -> Answer {
         let answers = Arc::clone(self);
         let length = bytes.len();
         let mut answer = streamed(|body| async move {
@@ -220,13 +176,13 @@ impl Answers {
             timeout(PIECE_WITHIN, sent).await.ok();
             drop(places);
         });
-        answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+        answer.length = Some(length);
         answer
     }
 
     /// Sends the bitmap of `archive` whenever it changes, until the archive is gone or the neighbor
     /// loses its permission.
-    fn announcements(&self, key: Digest, archive: &Archive) -> PeerResponse {
+    fn announcements(&self, key: Digest, archive: &Archive) -> Answer {
         let digest = archive.artifact.digest;
         let mut pieces = archive.pieces.subscribe();
         let mut plans = self.state.plan.subscribe();
@@ -261,27 +217,11 @@ impl From<FetchError> for Refusal {
     }
 }
 
-/// The area, the artifact and the part that a request asks for.
-fn route(request: &Parts) -> Option<(&str, Digest, Wanted)> {
-    let mut parts = request.uri.path().splitn(4, '/').skip(1);
-    let area = parts.next()?;
-    let digest = parts.next()?.parse().ok()?;
-    let wanted = match parts.next()? {
-        "manifest" => Wanted::Manifest,
-        "pieces" => Wanted::Announcements,
-        other => Wanted::Piece(other.strip_prefix("pieces/")?.parse().ok()?),
-    };
-    (request.method == Method::GET).then_some((area, digest, wanted))
-}
-
 /// A response whose body is written by a separate task.
 fn streamed<F: Future<Output = ()> + Send + 'static>(
     write: impl FnOnce(mpsc::Sender<Bytes>) -> F,
-) -> PeerResponse {
-    let (sender, mut chunks) = mpsc::channel(1);
+) -> Answer {
+    let (sender, chunks) = mpsc::channel(1);
     tokio::spawn(write(sender));
-    let frames = stream::poll_fn(move |context| {
-        chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
-    });
-    Response::new(StreamBody::new(frames).boxed_unsync())
+    Answer { length: None, chunks }
 }

@@ -15,7 +15,7 @@ use super::{
     download,
     error::FetchError,
     limits::lock,
-    listener,
+    port,
     state::{Download, Options, State},
 };
 use swell_artifacts::manifest::Manifest;
@@ -75,7 +75,7 @@ impl Distributor {
         let serve = async {
             match self.state.options.listen {
                 Some(address) => {
-                    listener::serve(address, &self.state.options, Arc::clone(&self.answers)).await
+                    port::serve(address, &self.state.options, Arc::clone(&self.answers)).await
                 }
                 None => std::future::pending().await,
             }

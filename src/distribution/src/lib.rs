@@ -8,7 +8,8 @@
 //! - `remote`, `upstream`: one source of pieces, and the order in which caches and servers are
 //!   tried
 //! - `archive`: the pieces of one artifact on disk
-//! - `listener`, `answers`, `limits`: the peer port
+//! - `port`: the peer port, in a process without privileges
+//! - `request`, `answers`, `limits`: what other machines may ask, and get
 //! - `cache`: the bounded store of a regional cache
 //! - `state`, `news`: the state that the tasks share, and the pending reports for the servers
 //!
@@ -33,9 +34,10 @@ mod download;
 mod error;
 mod exchange;
 mod limits;
-mod listener;
 mod news;
+mod port;
 mod remote;
+mod request;
 pub mod selector;
 mod state;
 #[cfg(test)]
@@ -46,5 +48,6 @@ mod upstream;
 pub use self::{
     distributor::{Distributor, Obtained},
     error::{FetchError, SourceError},
+    port::{PEER_PORT_COMMAND, run_peer_port},
     state::Options,
 };

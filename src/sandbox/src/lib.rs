@@ -10,6 +10,7 @@
 //! - `overlay`: read-only layers that containers with different ids share
 //! - `layer_root`: a thread that writes a layer of an image, and can reach nothing else
 //! - `isolation`: checks which isolation features this machine and user support
+//! - `privileges`: confines a helper process of our own
 //! - `syscalls`: the system calls that a confined process may make
 
 pub mod cgroup;
@@ -17,6 +18,7 @@ pub mod egress;
 pub mod isolation;
 pub mod layer_root;
 pub mod overlay;
+pub mod privileges;
 pub mod runtime;
 pub mod scrub;
 pub mod shim;

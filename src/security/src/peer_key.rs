@@ -27,6 +27,7 @@ const KEY_FILE: &str = "peer-key.pem";
 #[derive(Clone)]
 pub struct PeerKey {
     hash: Digest,
+    pem: Arc<Zeroizing<String>>,
     certificate: Arc<SingleCertAndKey>,
 }
 
@@ -38,8 +39,21 @@ impl PeerKey {
     pub fn open(data: &Path) -> Result<Self, IdentityError> {
         let saved =
             read(data, KEY_FILE).ok().flatten().and_then(|pem| KeyPair::from_pem(&pem).ok());
-        let pair = saved.map_or_else(|| Self::generate(data), Ok)?;
-        let chain = vec![CertificateParams::default().self_signed(&pair)?.der().clone()];
+        Self::of(&saved.map_or_else(|| Self::generate(data), Ok)?)
+    }
+
+    /// Reads what [`PeerKey::pem`] returned.
+    pub fn from_pem(pem: &str) -> Result<Self, IdentityError> {
+        Self::of(&KeyPair::from_pem(pem)?)
+    }
+
+    /// The private key, for the process that serves the peer port.
+    pub fn pem(&self) -> &str {
+        &self.pem
+    }
+
+    fn of(pair: &KeyPair) -> Result<Self, IdentityError> {
+        let chain = vec![CertificateParams::default().self_signed(pair)?.der().clone()];
         let certified = CertifiedKey::from_der(
             chain,
             PrivateKeyDer::Pkcs8(pair.serialize_der().into()),
@@ -47,6 +61,7 @@ impl PeerKey {
         )?;
         Ok(Self {
             hash: PublicKey::new(pair.subject_public_key_info()).hash,
+            pem: Arc::new(Zeroizing::new(pair.serialize_pem())),
             certificate: Arc::new(certified.into()),
         })
     }
