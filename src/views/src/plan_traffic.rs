@@ -6,7 +6,7 @@ use swell_api::{
     reason,
     traffic::judgment::{bounds, forbidden, percent},
 };
-use swell_pipeline_file::{AnalysisMode, Deploy, Inconclusive, OnFailure};
+use swell_pipeline_file::{AnalysisMode, Deploy, GateCheck, Inconclusive, OnFailure};
 use swell_records::{
     gate::Gate,
     release::Release,
@@ -91,19 +91,18 @@ fn of_file(
     environment: &EnvironmentName,
 ) -> String {
     let query = gate.query(&release.id, environment);
-    let condition = match (&gate.http, gate.compare) {
-        _ if !gate.command.is_empty() => {
-            format!("command: `{}` must succeed", gate.command.join(" "))
+    let condition = match gate.check() {
+        GateCheck::Command(command) => format!("command: `{}` must succeed", command.join(" ")),
+        GateCheck::Http { path, success } => {
+            format!("http: {success} of the requests for {path} must succeed")
         }
-        (Some(path), _) => format!(
-            "http: {} of the requests for {path} must succeed",
-            gate.success.unwrap_or(BasisPoints::ALL)
-        ),
-        (None, Some(compare)) => format!(
+        GateCheck::Comparison(compare) => format!(
             "prometheus: `{query}` must not be {} than for the old release",
             forbidden(compare)
         ),
-        (None, None) => format!("prometheus: `{query}` must be {}", bounds(gate.below, gate.above)),
+        GateCheck::Bound { below, above } => {
+            format!("prometheus: `{query}` must be {}", bounds(below, above))
+        }
     };
     condition
         + if gate.on_failure() == OnFailure::Pause { "; a failure pauses the rollout" } else { "" }

@@ -11,7 +11,10 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 pub use self::effect::Measure;
-use self::{effect::mean, shift::Shift};
+use self::{
+    effect::mean,
+    shift::{Shift, rank_order},
+};
 
 /// Minimum number of points on each side for [`compare`] to return [`Comparison::Worse`].
 pub const POINTS_MIN: usize = 5;
@@ -178,9 +181,12 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
         Algorithm::MannWhitney => {
             let shift = Shift::between(&experiment, &control, config.confidence);
             let clearance = config.tolerance * shift.estimate.abs();
+            // If most points are equal, as in a count of errors, the interval ends at exactly zero
+            // however clearly the other points differ. The ranks decide in that case.
+            let ranks = rank_order(&experiment, &control, config.confidence);
             (
-                shift.low > clearance,
-                shift.high < -clearance,
+                shift.low > clearance || (shift.low == 0.0 && ranks.is_gt()),
+                shift.high < -clearance || (shift.high == 0.0 && ranks.is_lt()),
                 config.measure.of(&experiment, &control),
             )
         }

@@ -4,7 +4,9 @@
 //! All three values are order statistics of the pairwise differences, so they are exact and need no
 //! root finder.
 
-use std::f64::consts::SQRT_2;
+use std::{cmp::Ordering, f64::consts::SQRT_2};
+
+use crate::statistics::share_of_greater_pairs;
 
 /// The experiment minus the control.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -19,11 +21,8 @@ impl Shift {
     /// for ties and continuity.
     pub(super) fn between(experiment: &[f64], control: &[f64], confidence: f64) -> Self {
         let pairs = experiment.len() as u64 * control.len() as u64;
-        let points = (experiment.len() + control.len()) as f64;
-        let ties = (ties(experiment) + ties(control)) / (points * (points - 1.0));
-        let deviation = libm::sqrt(pairs as f64 / 12.0 * (points + 1.0 - ties));
-        let outside =
-            pairs as f64 / 2.0 - 0.5 - normal_quantile(0.5 + confidence / 2.0) * deviation;
+        let tied = ties(experiment) + ties(control);
+        let outside = pairs as f64 / 2.0 - chance_pairs(experiment, control, tied, confidence);
         let rank = (libm::ceil(outside) as u64).clamp(1, pairs);
         let difference = |rank| difference_of_rank(experiment, control, rank);
         Self {
@@ -32,6 +31,29 @@ impl Shift {
             high: difference(pairs + 1 - rank),
         }
     }
+}
+
+/// Whether the experiment ranks clearly above or below the control. This is the Mann-Whitney test,
+/// corrected for the ties of both series together. `control` must be sorted.
+pub(super) fn rank_order(experiment: &[f64], control: &[f64], confidence: f64) -> Ordering {
+    let mut both = [experiment, control].concat();
+    both.sort_unstable_by(f64::total_cmp);
+
+    let pairs = experiment.len() as f64 * control.len() as f64;
+    let excess = (share_of_greater_pairs(experiment, control) - 0.5) * pairs;
+    if excess.abs() > chance_pairs(experiment, control, ties(&both), confidence) {
+        excess.total_cmp(&0.0)
+    } else {
+        Ordering::Equal
+    }
+}
+
+/// By how many pairs the experiment's wins may differ from half of all pairs by chance.
+fn chance_pairs(experiment: &[f64], control: &[f64], ties: f64, confidence: f64) -> f64 {
+    let pairs = experiment.len() as f64 * control.len() as f64;
+    let points = (experiment.len() + control.len()) as f64;
+    let deviation = libm::sqrt(pairs / 12.0 * (points + 1.0 - ties / (points * (points - 1.0))));
+    0.5 + normal_quantile(0.5 + confidence / 2.0) * deviation
 }
 
 /// The sum of t³ − t over all runs of t equal points.

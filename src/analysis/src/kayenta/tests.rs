@@ -44,6 +44,28 @@ fn errors_where_there_were_none_are_worse() {
 }
 
 #[test]
+fn change_of_a_metric_that_is_mostly_zero_is_found() {
+    for repeats in [4, 12] {
+        let errors = [0.0, 0.0, 0.0, 5.0, 6.0].repeat(repeats);
+        let zeros = vec![0.0; errors.len()];
+        assert_eq!(classify(&errors, &zeros, &Config::default()).class, Class::High);
+        assert_eq!(classify(&zeros, &errors, &Config::default()).class, Class::Low);
+        assert_eq!(compare(&errors, &zeros, Direction::Increase), Comparison::Worse);
+        assert_eq!(compare(&zeros, &errors, Direction::Increase), Comparison::Pass);
+    }
+}
+
+#[test]
+fn metrics_that_are_mostly_zero_and_alike_pass() {
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut series =
+        || [(); 20].map(|()| if random.f64() < 0.2 { f64::from(random.u8(1..7)) } else { 0.0 });
+    let results = (0..1000).map(|_| compare(&series(), &series(), Direction::Increase));
+    let alarms = results.filter(|result| *result == Comparison::Worse).count();
+    assert!(alarms <= 15, "{alarms} of 1,000");
+}
+
+#[test]
 fn shift_is_taken_from_the_pairwise_differences() {
     let shift = Shift::between(&[3.0, 7.0, 12.0], &[1.0, 8.0], 0.95);
     assert_eq!(shift, Shift { low: -5.0, estimate: 3.0, high: 11.0 });

@@ -80,7 +80,34 @@ pub enum OnFailure {
     Pause,
 }
 
+/// What a gate checks, with the settings that only this kind has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GateCheck<'a> {
+    /// The share `success` of the requests for `path` succeeds.
+    Http { path: &'a str, success: BasisPoints },
+    /// The value of the gate's query stays within these bounds.
+    Bound { below: Option<Thousandths>, above: Option<Thousandths> },
+    /// The values of the gate's query are no worse than for the old release.
+    Comparison(Compare),
+    /// This command succeeds.
+    Command(&'a [String]),
+}
+
 impl Gate {
+    /// The kind of the gate. Match on this, so that the compiler finds each place that a new kind
+    /// must handle.
+    pub fn check(&self) -> GateCheck<'_> {
+        if let Some(path) = &self.http {
+            GateCheck::Http { path, success: self.success.unwrap_or(BasisPoints::ALL) }
+        } else if let Some(compare) = self.compare {
+            GateCheck::Comparison(compare)
+        } else if self.prometheus.is_some() {
+            GateCheck::Bound { below: self.below, above: self.above }
+        } else {
+            GateCheck::Command(&self.command)
+        }
+    }
+
     /// The effect of a failure, with the default applied. A comparison only pauses by default,
     /// because correlated samples can make it fail a good release.
     pub fn on_failure(&self) -> OnFailure {

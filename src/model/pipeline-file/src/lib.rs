@@ -36,7 +36,7 @@ pub use self::{
     destination::{DESTINATIONS_MAX, Destination, HOST_BYTES_MAX, is_host_name},
     diagnostic::{Diagnostic, render_all},
     file::{CACHES_MAX, FILE_BYTES_MAX, PipelineFile},
-    gates::{Compare, Gate, OnFailure},
+    gates::{Compare, Gate, GateCheck, OnFailure},
     health::{Health, Probe},
     interpolate::{InterpolationError, Variable, expand, variables},
     paths::PathFilter,

@@ -3,12 +3,13 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::{sync::watch, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::reconcile::leader_context::LeaderContext;
 use swell_analysis::Weight;
+use swell_pipeline_file::GateCheck;
 use swell_records::{
     gate::Gate,
     release::{Release, release_key},
@@ -52,55 +53,21 @@ impl GateTasks {
             if places.is_empty() { None } else { view.get(&release_key(&head.release))? };
         let Some(release) = release else { return Ok(tasks) };
         let rollout = Rollout::with_head(&view, head.clone())?;
-        let duration = head.step_duration();
 
         for (place, gate) in (0..)
             .zip(release.file.deploy_to(&head.environment).gates)
             .filter(|(place, _)| places.contains(place))
         {
-            let client = Arc::clone(&context.gates);
             let (latest, reading) = watch::channel(None);
-            let query = gate.query(&head.release, &head.environment);
-            let task = match (&gate.http, release.file.service_of(&gate), head.stable.as_ref()) {
-                (Some(path), Some(service), _) => {
-                    let key = ServiceKey {
-                        pipeline: head.pipeline.clone(),
-                        environment: head.environment.clone(),
-                        service: service.clone(),
-                    };
-                    let host = release.file.service[service].health.host_of(&key);
-                    tokio::spawn(check(
-                        client,
-                        instances::checked(&view, &rollout, &release, service)?,
-                        host,
-                        path.clone(),
-                        latest,
-                    ))
-                }
-                (_, _, Some(old)) if gate.compare.is_some() => {
-                    // If the new release has all traffic, compare it with the old release's values
-                    // from before the switch.
-                    let is_idle =
-                        rollout.present_step().is_some_and(|step| step.weight == Weight::ALL);
-                    let times = comparison_times(&gate, duration);
-                    let old_times = times
-                        .iter()
-                        .map(|ago| Millis(ago.0 + if is_idle { duration.0 } else { 0 }))
-                        .collect();
-                    let new = SeriesQuery { query, times };
-                    let old =
-                        SeriesQuery { query: gate.query(old, &head.environment), times: old_times };
-                    tokio::spawn(compare(
-                        client,
-                        new,
-                        old,
-                        Millis(duration.0.saturating_sub(elapsed.0)),
-                        latest,
-                    ))
-                }
-                _ => tokio::spawn(poll(client, gate, query, query_interval(duration), latest)),
+            let provider = Provider { context, rollout: &rollout, gate: &gate, latest };
+            let measuring = match gate.check() {
+                GateCheck::Http { path, .. } => provider.http(&release, path)?,
+                GateCheck::Bound { .. } => provider.bound(),
+                GateCheck::Comparison(_) => provider.comparison(elapsed),
+                // An agent runs the command as a task.
+                GateCheck::Command(_) => continue,
             };
-            tasks.0.insert(place, (reading, AbortOnDropHandle::new(task)));
+            tasks.0.insert(place, (reading, AbortOnDropHandle::new(tokio::spawn(measuring))));
         }
         Ok(tasks)
     }
@@ -116,6 +83,72 @@ impl GateTasks {
             .iter()
             .filter_map(|(place, (reading, _))| Some((*place, reading.borrow().clone()?)))
             .collect()
+    }
+}
+
+/// Measures one gate and publishes its readings, until it is dropped.
+type Measuring = BoxFuture<'static, ()>;
+
+/// Sets up the measuring of one gate. Each kind of gate has one method.
+struct Provider<'a> {
+    context: &'a LeaderContext,
+    rollout: &'a Rollout,
+    gate: &'a swell_pipeline_file::Gate,
+    latest: Latest,
+}
+
+impl Provider<'_> {
+    fn http(self, release: &Release, path: &str) -> Result<Measuring, TablesError> {
+        let Some(service) = release.file.service_of(self.gate) else {
+            return Ok(self.constant(GateReading::Http(HttpReading::default())));
+        };
+        let key = ServiceKey {
+            pipeline: self.rollout.pipeline.clone(),
+            environment: self.rollout.environment.clone(),
+            service: service.clone(),
+        };
+        let host = release.file.service[service].health.host_of(&key);
+        let instances =
+            instances::checked(&self.context.node.view(), self.rollout, release, service)?;
+        Ok(Box::pin(check(self.client(), instances, host, path.to_owned(), self.latest)))
+    }
+
+    fn bound(self) -> Measuring {
+        let query = self.gate.query(&self.rollout.release, &self.rollout.environment);
+        let interval = query_interval(self.rollout.step_duration());
+        Box::pin(poll(self.client(), self.gate.clone(), query, interval, self.latest))
+    }
+
+    fn comparison(self, elapsed: Millis) -> Measuring {
+        let Self { rollout, gate, .. } = self;
+        let Some(stable) = &rollout.stable else {
+            return self.constant(GateReading::Series(Err(QueryError::NoData)));
+        };
+        let duration = rollout.step_duration();
+        let times = comparison_times(gate, duration);
+
+        // If the new release has all traffic, compare it with the old release's values from before
+        // the switch.
+        let is_idle = rollout.present_step().is_some_and(|step| step.weight == Weight::ALL);
+        let offset = if is_idle { duration.0 } else { 0 };
+        let old = SeriesQuery {
+            query: gate.query(stable, &rollout.environment),
+            times: times.iter().map(|ago| Millis(ago.0 + offset)).collect(),
+        };
+
+        let new = SeriesQuery { query: gate.query(&rollout.release, &rollout.environment), times };
+        let left = Millis(duration.0.saturating_sub(elapsed.0));
+        Box::pin(compare(self.client(), new, old, left, self.latest))
+    }
+
+    /// For a gate that has nothing to measure.
+    fn constant(self, reading: GateReading) -> Measuring {
+        self.latest.send_replace(Some(reading));
+        Box::pin(std::future::ready(()))
+    }
+
+    fn client(&self) -> Arc<dyn GateClient> {
+        Arc::clone(&self.context.gates)
     }
 }
 

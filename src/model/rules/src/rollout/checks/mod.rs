@@ -25,8 +25,8 @@ use super::shared_failure::verdict_on_failure;
 pub use self::{
     conclusion::OVERTIME,
     custom::{
-        GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times,
-        query_interval,
+        GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, SeriesReading,
+        comparison_times, query_interval,
     },
     traffic::{GATEWAY_SILENCE_MAX, GatewaySilence, TrafficReading, assess},
 };

@@ -2,7 +2,7 @@
 //! release gets during each step.
 
 use swell_analysis::Weight;
-use swell_pipeline_file::{Deploy, Strategy};
+use swell_pipeline_file::{Deploy, GateCheck, Strategy};
 use swell_records::{
     gate::Gate,
     rollout::{Settings, Unsplit, plan::Plan, state::Step},
@@ -97,10 +97,10 @@ fn checks(deploy: &Deploy, settings: &Settings) -> Vec<Gate> {
     }
     let is_split = settings.unsplit.is_none();
     let of_file = (0..).zip(&deploy.gates).filter(|(_, gate)| is_split || gate.compare.is_none());
-    let of_file = of_file.map(|(place, gate)| match (&gate.http, &gate.prometheus) {
-        (Some(_), _) => Gate::Http(place),
-        (_, Some(_)) => Gate::Prometheus(place),
-        _ => Gate::Command(place),
+    let of_file = of_file.map(|(place, gate)| match gate.check() {
+        GateCheck::Http { .. } => Gate::Http(place),
+        GateCheck::Bound { .. } | GateCheck::Comparison(_) => Gate::Prometheus(place),
+        GateCheck::Command(_) => Gate::Command(place),
     });
     (is_split && settings.bake > Millis(0))
         .then_some(Gate::Analysis)
