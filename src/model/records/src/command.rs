@@ -31,6 +31,7 @@ use crate::{
     secret::SecretAction,
     server::ServerAction,
     task::TaskAction,
+    team::TeamAction,
     token::TokenAction,
     trigger::TriggerAction,
 };
@@ -105,6 +106,7 @@ pub enum Action {
     Task(TaskAction),
     Protection(ProtectionAction),
     Flag(FlagAction),
+    Team(TeamAction),
     Placement(PlacementAction),
     Domain(DomainAction),
 }
@@ -200,6 +202,7 @@ into_action!(
     RolloutAction => Rollout,
     RestoreAction => Restore,
     TaskAction => Task,
+    TeamAction => Team,
     ProtectionAction => Protection,
     PlacementAction => Placement,
     DomainAction => Domain,

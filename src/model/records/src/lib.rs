@@ -7,6 +7,7 @@
 //! - `command`, `rejection`, `idempotency`: a request for a change, and its answer
 //! - `event`, `change`: what people and subscribers learn about a change
 
+pub mod access;
 pub mod archive;
 pub mod authority;
 pub mod backup;
@@ -40,5 +41,6 @@ pub mod secret;
 pub mod server;
 pub mod tables;
 pub mod task;
+pub mod team;
 pub mod token;
 pub mod trigger;

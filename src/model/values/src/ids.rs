@@ -105,12 +105,30 @@ names! {
     SecretName, "a secret's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a receiver of notifications.
     ReceiverName, "a receiver's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
+    /// Name of a team.
+    TeamName, "a team's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
+    /// Name of a service account, unique within its team.
+    ServiceAccountName, "a service account's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a feature flag.
     FlagName, "a flag's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a registered forge.
     ForgeName, "a forge's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a service's port, as written in `swell.toml`.
     PortName, "a port's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
+}
+
+impl Default for TeamName {
+    /// The team that every cluster has.
+    fn default() -> Self {
+        Self(SmolStr::new_static("default"))
+    }
+}
+
+impl TeamName {
+    /// Whether this is the team that every cluster has.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Serializes as text in JSON, and as its parts in MessagePack.

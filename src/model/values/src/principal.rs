@@ -15,9 +15,9 @@ use crate::ids::TokenId;
 pub enum Role {
     /// May do everything that a person can do, including administration.
     Admin,
-    /// May push, build, deploy and roll back.
+    /// A developer in the default team, who also has the roles that grants give.
     Developer,
-    /// May read all resources and change none.
+    /// Reads what the default team owns, and what grants allow. Changes nothing.
     Viewer,
     /// The role of agents.
     Agent,
@@ -29,12 +29,24 @@ pub enum Role {
     Server,
     /// The role under which servers and their actors act. No token has this role.
     System,
+    /// A person who has only the roles that grants give.
+    Member,
+    /// A service account of a team, which has only the roles that grants give.
+    Service,
 }
 
 impl Role {
     /// The roles that a token may have.
-    pub const WITH_TOKEN: [Role; 6] =
-        [Role::Admin, Role::Developer, Role::Viewer, Role::Agent, Role::Gateway, Role::Runner];
+    pub const WITH_TOKEN: [Role; 8] = [
+        Role::Admin,
+        Role::Developer,
+        Role::Viewer,
+        Role::Member,
+        Role::Service,
+        Role::Agent,
+        Role::Gateway,
+        Role::Runner,
+    ];
 
     /// The roles of machines that join the cluster.
     pub const JOINING: [Role; 4] = [Role::Server, Role::Agent, Role::Gateway, Role::Runner];
@@ -50,23 +62,14 @@ impl Role {
             Role::Runner => "runner",
             Role::Server => "server",
             Role::System => "system",
+            Role::Member => "member",
+            Role::Service => "service",
         }
     }
 
     /// Whether this role is for people, or for programs that act on a person's behalf.
     pub const fn is_person(self) -> bool {
-        matches!(self, Role::Admin | Role::Developer | Role::Viewer)
-    }
-
-    /// Whether this role has the permissions of `needed`. A person's role includes all lower roles;
-    /// a machine's role includes no other.
-    pub fn allows(self, needed: Role) -> bool {
-        match self {
-            Role::System => true,
-            Role::Admin => needed.is_person(),
-            Role::Developer => matches!(needed, Role::Developer | Role::Viewer),
-            _ => self == needed,
-        }
+        matches!(self, Role::Admin | Role::Developer | Role::Viewer | Role::Member | Role::Service)
     }
 }
 
@@ -83,7 +86,8 @@ impl FromStr for Role {
         let known = Self::WITH_TOKEN.into_iter().find(|role| role.name() == text);
         known.ok_or_else(|| {
             format!(
-                "`{text}` is not a role: write admin, developer, viewer, agent, gateway or runner"
+                "`{text}` is not a role: write admin, developer, viewer, member, service, agent, \
+                 gateway or runner"
             )
         })
     }
@@ -103,7 +107,8 @@ pub fn is_user(name: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Principal {
     pub role: Role,
-    /// Name of the person, target or actor.
+    /// Name of the person, service account, target or actor. A name identifies one person, however
+    /// many tokens they hold.
     pub name: String,
     /// Origin of the request, set by the server that received it. Commands and events keep the
     /// origin; records in state do not.
@@ -152,19 +157,6 @@ mod tests {
         assert!(is_user("ada.lovelace+ci@example.org"));
         for bad in ["", "a b", "ada\n", "é", &"x".repeat(65)] {
             assert!(!is_user(bad), "{bad}");
-        }
-    }
-
-    #[test]
-    fn roles_of_people_include_lower_ones_and_those_of_machines_only_themselves() {
-        let allowed = |role: Role| {
-            Role::WITH_TOKEN.into_iter().filter(|needed| role.allows(*needed)).collect::<Vec<_>>()
-        };
-        assert_eq!(allowed(Role::Admin), [Role::Admin, Role::Developer, Role::Viewer]);
-        assert_eq!(allowed(Role::System), Role::WITH_TOKEN);
-        assert_eq!(allowed(Role::Developer), [Role::Developer, Role::Viewer]);
-        for role in [Role::Viewer, Role::Agent, Role::Gateway, Role::Runner] {
-            assert_eq!(allowed(role), [role]);
         }
     }
 

@@ -8,7 +8,7 @@ use crate::{
     digest::Digest,
     ids::{
         BuildId, EnvironmentName, ForgeName, IdError, PipelineName, ReleaseId, RepositoryName,
-        RolloutId, RunnerName, SecretName, TargetName, TaskId, TokenId,
+        RolloutId, RunnerName, SecretName, TargetName, TaskId, TeamName, TokenId,
     },
 };
 
@@ -44,6 +44,7 @@ pub enum Subject {
     Task(TaskId),
     /// The scheduler, which assigns queued builds to runners.
     Scheduler,
+    Team(TeamName),
 }
 
 impl fmt::Display for Subject {
@@ -55,6 +56,7 @@ impl fmt::Display for Subject {
             Subject::Token(id) => write!(f, "token/{id}"),
             Subject::Secret(name) => write!(f, "secret/{name}"),
             Subject::Repository(name) => write!(f, "repository/{name}"),
+            Subject::Team(name) => write!(f, "team/{name}"),
             Subject::Forge(name) => write!(f, "forge/{name}"),
             Subject::Pipeline(name) => write!(f, "pipeline/{name}"),
             Subject::Build(id) => write!(f, "build/{id}"),
@@ -100,6 +102,7 @@ fn parse(text: &str) -> Option<Subject> {
         ("token", id) => Subject::Token(id.parse().ok()?),
         ("secret", name) => Subject::Secret(name.parse().ok()?),
         ("repository", name) => Subject::Repository(name.parse().ok()?),
+        ("team", name) => Subject::Team(name.parse().ok()?),
         ("forge", name) => Subject::Forge(name.parse().ok()?),
         ("pipeline", name) => Subject::Pipeline(name.parse().ok()?),
         ("build", id) => Subject::Build(id.parse().ok()?),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use swell_values::{
     digest::Digest,
+    ids::TeamName,
     image::{Image, ImageName},
     units::Timestamp,
 };
@@ -20,6 +21,9 @@ pub const IMAGES_ONLY_FILE: &str = ".swell-images-only";
 pub struct StoredImage {
     pub image: Image,
     pub names: BTreeSet<ImageName>,
+    /// The teams that imported the image, and may use it. None if all teams may.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub teams: Option<BTreeSet<TeamName>>,
     /// Time of the image's last import.
     pub imported_at: Timestamp,
 }
@@ -37,6 +41,9 @@ impl Record for StoredImage {
 pub struct ImageByName {
     pub name: ImageName,
     pub digest: Digest,
+    /// The team that has the name. None if administrators provide it to all teams.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<TeamName>,
 }
 
 impl Record for ImageByName {
@@ -47,7 +54,7 @@ impl Record for ImageByName {
     }
 }
 
-/// Actions on images, proposed by administrators.
+/// Actions on images.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ImageAction {
     /// Records an image whose layers are already stored, and points `name` to it. Emits

@@ -16,6 +16,7 @@ use swell_values::{
 };
 
 use crate::{
+    access::Forbidden,
     archive::ArchiveRejection,
     cluster::clock::CLOCK_CONFIRM_AFTER,
     domain::DomainRejection,
@@ -28,6 +29,7 @@ use crate::{
     server::ServerRejection,
     tables::{SCAN_RECORDS_MAX, TablesError},
     task::TaskRejection,
+    team::TeamRejection,
 };
 
 pub use self::{invalid_value::InvalidValue, refused_step::RefusedStep};
@@ -76,6 +78,12 @@ impl From<PlacementRejection> for RuleError {
 impl From<DomainRejection> for RuleError {
     fn from(rejection: DomainRejection) -> Self {
         Self::Rejected(Rejection::Domain(Box::new(rejection)))
+    }
+}
+
+impl From<TeamRejection> for RuleError {
+    fn from(rejection: TeamRejection) -> Self {
+        Self::Rejected(Rejection::Team(Box::new(rejection)))
     }
 }
 
@@ -186,6 +194,11 @@ pub enum Rejection {
     Placement(Box<PlacementRejection>),
     #[error(transparent)]
     Domain(Box<DomainRejection>),
+    #[error(transparent)]
+    Team(Box<TeamRejection>),
+    /// The principal may not do this.
+    #[error(transparent)]
+    Forbidden(Box<Forbidden>),
     /// A protected environment refuses a release or a person.
     #[error(transparent)]
     Protection(#[from] ProtectionRejection),
@@ -361,6 +374,8 @@ impl Rejection {
             Rejection::Task(rejection) => rejection.code(),
             Rejection::Placement(rejection) => rejection.code(),
             Rejection::Domain(rejection) => rejection.code(),
+            Rejection::Team(rejection) => rejection.code(),
+            Rejection::Forbidden(forbidden) => forbidden.code(),
             Rejection::Protection(rejection) => rejection.code(),
             Rejection::Identity(rejection) => rejection.code(),
             Rejection::TokenRevoked(_) => "token_revoked",
@@ -427,6 +442,9 @@ impl Rejection {
                 "`swell env ls` lists them; `swell env create` makes one".into()
             }
             Rejection::NotFound(Subject::Certificate(_)) => "`swell cert ls` lists them".into(),
+            Rejection::Team(rejection) => rejection.hint(),
+            Rejection::Forbidden(forbidden) => forbidden.hint().into(),
+            Rejection::NotFound(Subject::Team(_)) => "`swell team ls` lists your teams".into(),
             Rejection::NotFound(Subject::Domain(_)) => "`swell domain ls` lists them".into(),
             Rejection::NotFound(Subject::Image(_)) => "`swell image ls` lists them".into(),
             Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),

@@ -169,6 +169,16 @@ pub enum Table {
     TaskHistories,
     /// Feature flags, by environment and pipeline.
     Flags,
+    /// Teams, by name.
+    Teams,
+    /// The teams of pipelines and repositories.
+    Ownerships,
+    /// Grants, by grantee.
+    Grants,
+    /// Grants, by team or pipeline.
+    GrantsByScope,
+    /// Service accounts, by team.
+    ServiceAccounts,
     /// Domains, by environment and pipeline.
     Domains,
     /// The deployments that are in maintenance.
@@ -179,7 +189,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 83] = [
+    pub const ALL: [Table; 88] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -260,6 +270,11 @@ impl Table {
         Table::OpenTasks,
         Table::TaskHistories,
         Table::Flags,
+        Table::Teams,
+        Table::Ownerships,
+        Table::Grants,
+        Table::GrantsByScope,
+        Table::ServiceAccounts,
         Table::Domains,
         Table::Maintenance,
         Table::GatewayFrontends,
@@ -348,6 +363,11 @@ impl Table {
             Table::OpenTasks => "open_tasks",
             Table::TaskHistories => "task_histories",
             Table::Flags => "flags",
+            Table::Teams => "teams",
+            Table::Ownerships => "ownerships",
+            Table::Grants => "grants",
+            Table::GrantsByScope => "grants_by_scope",
+            Table::ServiceAccounts => "service_accounts",
             Table::Domains => "domains",
             Table::Maintenance => "maintenance",
             Table::GatewayFrontends => "gateway_frontends",

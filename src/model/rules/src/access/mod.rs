@@ -1,0 +1,20 @@
+//! Decides whether a principal may do an action on a resource. Commands, reads, streams and git all
+//! ask here.
+//!
+//! - `decision`: the one pure function
+//! - `rights`, `resource`: read its inputs from state
+//! - `visible`: its answers for all pipelines and repositories at once, for lists
+
+mod decision;
+mod resource;
+mod rights;
+mod visible;
+
+pub use swell_records::access::{Lack, Permission};
+
+pub use self::{
+    decision::{Facts, Holder, Owner, decide},
+    resource::Resource,
+    rights::Rights,
+    visible::Visible,
+};
