@@ -37,6 +37,11 @@ impl<K: Ord + Copy, V: Merge, const MAX: usize> Bounded<K, V, MAX> {
         }
     }
 
+    /// Removes an entry. Nothing may be added afterward, since its value could be incomplete.
+    pub(crate) fn remove(&mut self, key: &K) {
+        self.0.remove(key);
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.0.len() >= MAX
     }

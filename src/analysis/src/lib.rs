@@ -7,7 +7,9 @@
 //!
 //! - `split`: weights, users and arms
 //! - `totals`, `histogram`, `recent`: counts and latencies of requests
-//! - `recorder`, `report`, `bounded`: what a gateway measures during a bake
+//! - `observation`, `ending`, `route`, `source`: one exchange, its class, its route and its sender
+//! - `profile`: what a release usually serves, how fast, and to whom
+//! - `recorder`, `report`, `route_report`, `bounded`: what a gateway measures during a bake
 //! - `judge`, `limits`: the finding, from the tests in `sequential`, `plain` and `wide`, which
 //!   share `statistics`
 //! - `fuse`, `failing`: simple rules that need no judge
@@ -18,17 +20,22 @@ mod bounded;
 mod concern;
 mod contrast;
 mod detectable;
+mod ending;
 mod failing;
 mod fuse;
 mod histogram;
 mod judge;
 pub mod kayenta;
 mod limits;
+mod observation;
 mod plain;
 mod recent;
 mod recorder;
 mod report;
+mod route;
+mod route_report;
 mod sequential;
+mod source;
 mod split;
 mod statistics;
 mod totals;
@@ -37,12 +44,17 @@ mod wide;
 pub use concern::{Concern, Count, Details, RouteFigures, Severity, Symptom};
 pub use contrast::{Contrast, contrast};
 pub use detectable::detectable_error_rate;
+pub use ending::{Class, Ending};
 pub use failing::is_failing;
 pub use fuse::Fuse;
 pub use judge::{Assessment, Finding, judge};
 pub use limits::{Limits, REQUESTS_MIN, Rules};
+pub use observation::{Familiarity, Observation};
 pub use recent::Recent;
 pub use recorder::Recorder;
 pub use report::Report;
+pub use route::Route;
+pub use route_report::{Examples, ROUTES_MAX, RouteReport};
+pub use source::Source;
 pub use split::{Arm, Shares, User, Weight};
 pub use totals::{Figures, Outcome, Totals};

@@ -6,8 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     bounded::{Bounded, Merge},
+    ending::Class,
     histogram::latency_of,
-    split::{Arm, Shares, User},
+    route::Route,
+    route_report::{Examples, RouteReport, Routes},
+    source::{Quota, Source},
+    split::{Arm, Shares, Side, User},
     totals::{Figures, Totals},
 };
 
@@ -53,6 +57,8 @@ compact! {
         /// Seconds from the first failure to the last.
         span: u32,
         count: u32,
+        /// Where the user comes from, if users come from many addresses.
+        source: Option<Source>,
     }
 }
 
@@ -69,6 +75,7 @@ impl Merge for Failures {
             first,
             span: self.last().max(other.last()) - first,
             count: self.count.saturating_add(other.count),
+            source: self.source.max(other.source),
         };
     }
 }
@@ -110,6 +117,21 @@ impl Merge for Typical {
     fn merge(&mut self, other: Self) {
         self.count = self.count.saturating_add(other.count);
         self.bucket_sum = self.bucket_sum.saturating_add(other.bucket_sum);
+    }
+}
+
+compact! {
+    /// How many of one user's requests were unusual.
+    struct Mix {
+        requests: u64,
+        unusual: u64,
+    }
+}
+
+impl Merge for Mix {
+    fn merge(&mut self, other: Self) {
+        self.requests.merge(other.requests);
+        self.unusual.merge(other.unusual);
     }
 }
 
@@ -159,11 +181,22 @@ pub struct Report {
     pub(crate) seconds: Bounded<Reverse<u32>, Second, SECONDS_MAX>,
     pub(crate) new_users: Bounded<User, Typical, SAMPLE_MAX>,
     pub(crate) control_users: Bounded<User, Typical, SAMPLE_MAX>,
+    /// A sample of each side's users, whatever their outcomes.
+    pub(crate) new_mix: Bounded<User, Mix, SAMPLE_MAX>,
+    pub(crate) control_mix: Bounded<User, Mix, SAMPLE_MAX>,
+    /// The new release's failed exchanges.
+    pub failures: Examples,
+    /// The new release's unusual exchanges.
+    pub unusual: Examples,
+    pub(crate) routes: Routes,
+    /// The requests with a cookie or credentials, on all known routes together. A scanner's errors
+    /// are not among them, even if it shares its address with the users.
+    pub(crate) regulars: RouteReport,
 }
 
 impl Report {
-    /// Adds the report of another gateway. The order does not matter, but a report that is merged
-    /// twice counts twice.
+    /// Adds the report of another gateway. The order matters only for which routes are kept, if
+    /// there are too many. A report that is merged twice counts twice.
     pub fn merge(&mut self, other: &Self) {
         self.new.add(&other.new);
         self.paired.add(&other.paired);
@@ -174,6 +207,35 @@ impl Report {
         self.seconds.merge(&other.seconds);
         self.new_users.merge(&other.new_users);
         self.control_users.merge(&other.control_users);
+        self.new_mix.merge(&other.new_mix);
+        self.control_mix.merge(&other.control_mix);
+        self.failures.merge(&other.failures);
+        self.unusual.merge(&other.unusual);
+        self.routes.merge(&other.routes);
+        self.regulars.merge(&other.regulars);
+    }
+
+    /// Up to [`crate::ROUTES_MAX`] routes that the old release is known to serve, by name.
+    pub fn routes(&self) -> impl Iterator<Item = (&Route, &RouteReport)> {
+        self.routes.0.iter()
+    }
+
+    /// This report without the failed users that exceed the weight of their address. Each gateway
+    /// bounds that weight too, but one client can visit them all.
+    pub fn weighed(&self, shares: Shares) -> Self {
+        let mut report = self.clone();
+        for (user, count) in remove_excess(&mut report.marks, shares) {
+            report.totals_mut(shares.arm(user)).discount_errors(count);
+        }
+
+        for route in report.routes.0.values_mut().chain([&mut report.regulars]) {
+            for (user, count) in remove_excess(&mut route.marks, shares) {
+                let is_new = shares.arm(user) == Arm::New;
+                let totals = if is_new { &mut route.new } else { &mut route.old };
+                totals.discount_errors(count);
+            }
+        }
+        report
     }
 
     /// Whether the round must end because no more marks or draws fit. Until it ends, the report
@@ -216,4 +278,29 @@ impl Report {
             Arm::Rest => &mut self.rest,
         }
     }
+}
+
+/// Removes the marks beyond each source's bound. Returns their users and numbers of failures.
+fn remove_excess<const MAX: usize>(
+    marks: &mut Bounded<User, Failures, MAX>,
+    shares: Shares,
+) -> Vec<(User, u64)> {
+    let mut quotas = [Quota::default(), Quota::default()];
+    let side_of = |user| usize::from(shares.side(user) == Some(Side::New));
+    for (user, mark) in marks.iter() {
+        if let Some(source) = mark.source {
+            quotas[side_of(user)].note(source);
+        }
+    }
+
+    let mut removed = Vec::new();
+    for (user, mark) in marks.iter() {
+        if mark.source.is_some_and(|source| !quotas[side_of(user)].take(source, Class::Failed)) {
+            removed.push((user, mark.count.into()));
+        }
+    }
+    for (user, _) in &removed {
+        marks.remove(user);
+    }
+    removed
 }

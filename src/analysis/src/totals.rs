@@ -2,7 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::histogram::{Histogram, bucket_of};
+use crate::{
+    ending::Class,
+    histogram::{Histogram, bucket_of},
+    observation::Observation,
+};
 
 /// The result of one request, as the gateway saw it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,15 +32,35 @@ pub struct Figures {
 pub struct Totals {
     pub requests: u64,
     pub errors: u64,
+    /// Number of requests of [`Class::Unusual`].
+    #[serde(default)]
+    pub unusual: u64,
     pub(crate) latencies: Histogram,
+    /// The requests that the other fields leave out, because they look like a scanner's or exceed
+    /// the weight of their address. Decisions ignore them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ignored: Option<Ignored>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ignored {
+    requests: u64,
+    errors: u64,
+    unusual: u64,
 }
 
 impl Totals {
     /// Counts one request. Allocates only for a latency outside the range seen so far.
     pub fn record(&mut self, outcome: Outcome) {
-        self.requests = self.requests.saturating_add(1);
-        self.errors = self.errors.saturating_add(outcome.failed.into());
-        if let Some(latency_us) = outcome.latency_us {
+        let seen = Observation::from(outcome);
+        self.count(&seen, seen.ending.class());
+    }
+
+    pub(crate) fn count(&mut self, seen: &Observation<'_>, class: Class) {
+        self.requests = self.requests.saturating_add((!seen.is_late).into());
+        self.errors = self.errors.saturating_add((class == Class::Failed).into());
+        self.unusual = self.unusual.saturating_add((class == Class::Unusual).into());
+        if let Some(latency_us) = seen.latency_us {
             self.latencies.record(bucket_of(latency_us), 1);
         }
     }
@@ -45,7 +69,42 @@ impl Totals {
     pub fn add(&mut self, other: &Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.errors = self.errors.saturating_add(other.errors);
+        self.unusual = self.unusual.saturating_add(other.unusual);
         self.latencies.add(&other.latencies);
+        if let Some(ignored) = other.ignored {
+            self.add_ignored(ignored);
+        }
+    }
+
+    /// The totals of all requests, including those that decisions ignore.
+    pub fn unweighted(&self) -> Self {
+        let Ignored { requests, errors, unusual } = self.ignored.unwrap_or_default();
+        let mut all = Self { requests, errors, unusual, ..Self::default() };
+        all.add(self);
+        all.ignored = None;
+        all
+    }
+
+    pub(crate) fn ignore(&mut self, seen: &Observation<'_>, class: Class) {
+        self.add_ignored(Ignored {
+            requests: (!seen.is_late).into(),
+            errors: (class == Class::Failed).into(),
+            unusual: (class == Class::Unusual).into(),
+        });
+    }
+
+    /// Ignores failed requests that were already counted.
+    pub(crate) fn discount_errors(&mut self, count: u64) {
+        self.requests = self.requests.saturating_sub(count);
+        self.errors = self.errors.saturating_sub(count);
+        self.add_ignored(Ignored { requests: count, errors: count, unusual: 0 });
+    }
+
+    fn add_ignored(&mut self, more: Ignored) {
+        let ignored = self.ignored.get_or_insert_default();
+        ignored.requests = ignored.requests.saturating_add(more.requests);
+        ignored.errors = ignored.errors.saturating_add(more.errors);
+        ignored.unusual = ignored.unusual.saturating_add(more.unusual);
     }
 
     /// The counts, with the median and the 99th percentile of the latencies.
