@@ -101,6 +101,7 @@ pub async fn run(
             ServerToAgent::Flags { .. } => Counters::add(&shared.counters.flag_frames, 1),
             // Simulated instances print nothing, and their agents fetch nothing and run no task.
             ServerToAgent::ReadLogs(_)
+            | ServerToAgent::ReadProcesses(_)
             | ServerToAgent::InventoryWanted
             | ServerToAgent::Distribution(_)
             | ServerToAgent::Tasks(_) => {}

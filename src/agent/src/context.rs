@@ -8,7 +8,7 @@ use crate::{
     config::options::Timing,
     delivery::{deliver::Origin, flags::Flags},
     isolation::exclusive::Exclusive,
-    processes::{console::Consoles, launch::HostInfo, ports_in_use::PortsInUse},
+    processes::{console::Consoles, launch::HostInfo, monitor::Monitor, ports_in_use::PortsInUse},
     state::{data_folder::Identity, layers::Layers, layout::Layout, reports::Reports},
 };
 use swell_distribution::Distributor;
@@ -35,6 +35,7 @@ pub(crate) struct Context {
     /// The task runs that the current session lists for this target.
     pub assigned_tasks: watch::Sender<Vec<AssignedTask>>,
     pub consoles: Consoles,
+    pub monitor: Arc<Monitor>,
     /// The instant from which this agent counts monotonic milliseconds.
     pub clock: Instant,
 }

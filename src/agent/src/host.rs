@@ -104,6 +104,7 @@ impl Agent {
             flags: Arc::new(flags),
             assigned_tasks: watch::Sender::default(),
             consoles: Default::default(),
+            monitor: Arc::default(),
             runtime: options.shim.map_or_else(ShimRuntime::default, ShimRuntime::with_executable),
             timing: options.timing,
             distributor,
@@ -142,6 +143,7 @@ impl Agent {
             tokio::join!(
                 tasks::run(Arc::clone(&context)),
                 local_status::serve(&context),
+                Arc::clone(&context.monitor).run(),
                 ofrep::serve(listener, Arc::clone(&context.flags)),
                 context.flags.keep_saved()
             )

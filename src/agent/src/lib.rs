@@ -11,6 +11,7 @@
 //! - `converge`: takes the steps of each deployment, one after the other
 //! - `context`: the state that the session and the deployments share
 //! - `processes`: launches, probes and observes processes
+//! - `errors`: finds and counts the errors in a service's output
 //! - `decide`: pure rules that derive the next step from desired, recorded and observed state
 //! - `isolation`: the users and data directories that keep deployments apart
 //! - `delivery`: brings releases, secrets and feature flags to this target
@@ -54,6 +55,7 @@ mod context;
 mod converge;
 mod decide;
 mod delivery;
+mod errors;
 mod host;
 mod isolation;
 mod local_status;

@@ -362,11 +362,6 @@ impl Cgroup {
 
     /// What the group has used so far. Call it before [`Cgroup::remove`].
     pub fn usage(&self) -> Usage {
-        let number = |path: PathBuf| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
-        let field = |path: PathBuf, key: &str| {
-            let text = fs::read_to_string(path).ok()?;
-            text.lines().find_map(|line| line.strip_prefix(key)?.trim().parse::<u64>().ok())
-        };
         let refused_forks = self
             .dir_of("pids")
             .ok()
@@ -378,7 +373,7 @@ impl Cgroup {
                 let dir = point.join(&self.path);
                 Usage {
                     memory_peak_bytes: number(dir.join("memory.peak")),
-                    cpu_ms: field(dir.join("cpu.stat"), "usage_usec ").map(|us| us / 1000),
+                    cpu_ms: self.cpu_us().map(|us| us / 1000),
                     oom_kills: field(dir.join("memory.events"), "oom_kill ").unwrap_or(0),
                     refused_forks,
                 }
@@ -388,16 +383,33 @@ impl Cgroup {
                 let peak =
                     memory.as_ref().and_then(|dir| number(dir.join("memory.max_usage_in_bytes")));
                 let oom = memory.and_then(|dir| field(dir.join("memory.oom_control"), "oom_kill "));
-                let cpu =
-                    self.dir_of("cpuacct").ok().and_then(|dir| number(dir.join("cpuacct.usage")));
                 Usage {
                     memory_peak_bytes: peak,
-                    cpu_ms: cpu.map(|ns| ns / 1_000_000),
+                    cpu_ms: self.cpu_us().map(|us| us / 1000),
                     oom_kills: oom.unwrap_or(0),
                     refused_forks,
                 }
             }
         }
+    }
+
+    /// The processor time so far, user and system, in microseconds.
+    pub fn cpu_us(&self) -> Option<u64> {
+        let dir = self.dir_of("cpuacct").ok()?;
+        match self.hierarchies {
+            Hierarchies::V2(_) => field(dir.join("cpu.stat"), "usage_usec "),
+            Hierarchies::V1(_) => number(dir.join("cpuacct.usage")).map(|ns| ns / 1000),
+        }
+    }
+
+    /// The anonymous memory in use now. It excludes the page cache, which grows with every file
+    /// that the group reads or writes.
+    pub fn anonymous_bytes(&self) -> Option<u64> {
+        let key = match self.hierarchies {
+            Hierarchies::V2(_) => "anon ",
+            Hierarchies::V1(_) => "total_rss ",
+        };
+        field(self.dir_of("memory").ok()?.join("memory.stat"), key)
     }
 
     /// Whether any of the group's directories exists.
@@ -421,6 +433,17 @@ impl Cgroup {
         }
         Ok(())
     }
+}
+
+/// Reads a file that holds one number.
+fn number(path: PathBuf) -> Option<u64> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
+}
+
+/// Reads the number on the line that begins with `key`.
+fn field(path: PathBuf, key: &str) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(key)?.trim().parse().ok())
 }
 
 /// `dir` and all directories below it, parents first. The tree is shallow, because our groups have

@@ -9,6 +9,7 @@
 //! - `view`: the projections of state that sessions read
 //! - `reports`, `trim`: records agents' reports in state
 //! - `fetches`: agents' reports on the artifacts that they fetch
+//! - `processes`: agents' reports on the processes of a rollout
 //! - `routed`: tells sessions which routes the gateways have applied
 //! - `recorder`: presence and heartbeats
 //! - `other_servers`: sessions on other servers
@@ -17,6 +18,7 @@ mod agent;
 mod fetches;
 mod other_servers;
 mod outbox;
+mod processes;
 mod receiver;
 mod recorder;
 mod reports;
@@ -66,6 +68,7 @@ use swell_wire::{
     build::messages::{RunnerToServer, ServerToRunner},
     distribution::{FetchTotals, Spread},
     interfaces::{Link, LogSource, Proposer, SessionSink},
+    processes::{ProcessQuery, ProcessReports},
     protocol::{AgentToServer, ServerToAgent},
     routing::{
         messages::{GatewayHello, GatewayToServer, ServerToGateway},
@@ -128,6 +131,7 @@ impl Sessions {
             runners: Arc::clone(&runners.liveness),
             series: Default::default(),
             fetches: Default::default(),
+            processes: Default::default(),
             answering: Default::default(),
         });
 
@@ -229,6 +233,16 @@ impl Sessions {
     /// The actions that bring the records of gateways in line with their sessions. Blocking.
     pub(crate) fn gateway_changes(&self) -> Result<Vec<FleetAction>, TablesError> {
         self.gateways.presence_changes(&self.agents.node.view())
+    }
+
+    /// The latest answers of `targets` to `query`, through any server. Each call also asks for newer
+    /// answers, so the first call returns none.
+    pub(crate) async fn poll_processes(
+        &self,
+        query: &ProcessQuery,
+        targets: &[u32],
+    ) -> ProcessReports {
+        self.agents.others.poll_processes(query, targets).await
     }
 
     /// The targets whose agents tell any server that a disk is full.

@@ -221,6 +221,7 @@ impl Pipeline {
             recorded.has_run = true;
         }
 
+        self.context.monitor.follow(&self.folder, handle.dir(), instance);
         let watch = Watch {
             key: RunKey { id: instance.id, run: instance.run },
             handle,

@@ -129,7 +129,7 @@ pub(crate) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> 
         reason: cut(reason),
         hint: cut(hint),
         exit: seen.exit.as_ref().map(exit_text).map(cut),
-        probe: seen.probe.clone().map(cut),
+        probe: seen.probe.as_deref().map(with_output),
         output: short(&seen.output),
         output_blob: None,
     }
@@ -138,10 +138,11 @@ pub(crate) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> 
 /// Builds the report on an instance that still has time to pass its first probe.
 pub(crate) fn slow_start(instance: &Instance, answer: &str) -> TargetFailure {
     let Instance { service, release, .. } = instance;
-    let reason = format!("no probe of service {service} of {release} has passed yet: {answer}");
+    let result = without_output(answer);
+    let reason = format!("no probe of service {service} of {release} has passed yet: {result}");
     TargetFailure {
         service: Some(service.clone()),
-        probe: Some(cut(answer.to_owned())),
+        probe: Some(with_output(answer)),
         ..failure_without_instance(reason, hint_of_answer(answer).to_owned())
     }
 }
@@ -165,7 +166,7 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
     let service = &instance.service;
     let release = &instance.release;
     let health = &instance.settings.settings.health;
-    let answer = seen.probe.as_deref().unwrap_or("nothing");
+    let answer = seen.probe.as_deref().map_or("nothing", without_output);
     match (fault, &seen.refusal, &seen.exit) {
         (Fault::Died, Some(refusal), _) => (refusal.reason.clone(), refusal.hint.clone()),
         (Fault::Died, None, Some(ExitRecord { outcome: Outcome::Failed(failure), .. })) => {
@@ -296,6 +297,16 @@ fn hint_of_answer(answer: &str) -> &'static str {
             "read the end of its output; if it merely starts slowly, raise `health.start_timeout`"
         }
     }
+}
+
+/// A probe's result without what the service wrote. Reasons reach events, notifications and people
+/// who may not read the service's logs.
+fn without_output(answer: &str) -> &str {
+    answer.lines().next().unwrap_or_default()
+}
+
+fn with_output(answer: &str) -> String {
+    cut(answer.trim_end().replacen('\n', ": ", 1))
 }
 
 fn short(output: &[u8]) -> String {

@@ -44,6 +44,11 @@ pub(crate) async fn keep(deployment: &Path, name: String) {
     }
 }
 
+/// The directory in which [`keep`] preserves the output of the shim in `shim`.
+pub(super) fn kept_dir(deployment: &Path, shim: &Path) -> PathBuf {
+    deployment.join(ENDED_FOLDER).join(shim.file_name().unwrap_or_default())
+}
+
 fn link_output(shim: &Path, ended: &Path, name: &str) -> io::Result<()> {
     for (_, dir) in runs_in(ended).into_values().rev().skip(ENDED_MAX - 1) {
         fs::remove_dir_all(dir)?;
@@ -144,7 +149,7 @@ fn by_time(runs: Vec<RunLines>) -> impl Iterator<Item = (ServiceLine, LogPositio
 }
 
 /// The lines of one process, each with the position after it.
-struct RunLines {
+pub(super) struct RunLines {
     reader: SpoolReader,
     service: ServiceName,
     run: u64,
@@ -157,7 +162,7 @@ struct RunLines {
 }
 
 impl RunLines {
-    fn open(
+    pub fn open(
         dir: &Path,
         service: &ServiceName,
         run: u64,

@@ -7,6 +7,7 @@
 //! - `watch`: the task that probes a running instance and waits for its exit
 //! - `probe`: runs one health probe
 //! - `logs`: reads the output of services as lines
+//! - `monitor`: the errors, CPU time and memory of each release's processes
 //! - `console`: a task attempt's output and input, for users who watch it
 //! - `failure_details`: the details that are kept of a failure
 
@@ -14,6 +15,7 @@ pub(crate) mod console;
 pub(crate) mod failure_details;
 pub(crate) mod launch;
 pub(crate) mod logs;
+pub(crate) mod monitor;
 pub(crate) mod port_conflicts;
 pub(crate) mod ports_in_use;
 pub(crate) mod probe;

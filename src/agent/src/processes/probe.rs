@@ -85,7 +85,8 @@ impl Question {
         }
     }
 
-    /// Runs the probe with the timeout `limit`. The error describes why it failed.
+    /// Runs the probe with the timeout `limit`. The error's first line describes why it failed.
+    /// Further lines are the response's body or the command's output.
     pub async fn ask(&self, limit: Duration) -> Result<(), String> {
         match self {
             Question::Alive => Ok(()),
@@ -165,7 +166,7 @@ async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String
         {
             body.extend(frame.into_data().unwrap_or_default());
         }
-        Err(format!("GET http://{address}{path} answered {status}: {}", brief(&body)))
+        Err(format!("GET http://{address}{path} answered {status}\n{}", brief(&body)))
     };
 
     let mut answer = std::pin::pin!(answer);
@@ -187,7 +188,7 @@ async fn run(program: &str, mut command: Command, limit: Duration) -> Result<(),
     drop(group);
     match ended {
         Ok(Ok((status, _))) if status.success() => Ok(()),
-        Ok(Ok((status, output))) => Err(format!("{program}: {status}: {}", brief(&output))),
+        Ok(Ok((status, output))) => Err(format!("{program}: {status}\n{}", brief(&output))),
         Ok(Err(error)) => Err(format!("{program}: {error}")),
         Err(_) => Err(format!("{program}: timed out after {limit:?} and was killed")),
     }

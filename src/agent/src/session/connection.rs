@@ -10,7 +10,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{disk_watch, error::SessionEnd, log_answers::LogAnswers};
+use super::{
+    disk_watch, error::SessionEnd, log_answers::LogAnswers, process_answers::ProcessAnswers,
+};
 use crate::{
     config::options::Timing, context::Context, converge::running, delivery::secrets::Secrets,
 };
@@ -108,6 +110,7 @@ async fn one_session(
     session.send(&AgentToServer::Hello(hello(context, following.as_ref()))).await?;
 
     let logs = LogAnswers::start(Arc::clone(context), server.to_owned());
+    let mut processes = ProcessAnswers::start(Arc::clone(context));
     let mut report_at = Instant::now();
     let mut fetch_report_at = Instant::now();
     let mut desired = following.map(|following| following.desired);
@@ -129,8 +132,10 @@ async fn one_session(
                 let is_full = *disk_full.borrow_and_update();
                 session.send(&AgentToServer::DiskFull(is_full)).await?;
             }
+            Some(answer) = processes.ready.recv() => drop(session.send(&answer).await?),
             frame = session.receive() => match session.decode(&frame?)? {
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
+                ServerToAgent::ReadProcesses(query) => processes.queue(*query),
                 ServerToAgent::InventoryWanted => {
                     let inventory = inventory(context, desired.clone()).await;
                     session.send(&AgentToServer::Inventory(inventory)).await?;
@@ -199,7 +204,9 @@ async fn handle_message(
         ServerToAgent::Busy { retry_after } => {
             return Err(SessionError::Busy { server: server.to_owned(), retry_after }.into());
         }
-        ServerToAgent::Heartbeat | ServerToAgent::InventoryWanted => {}
+        ServerToAgent::Heartbeat
+        | ServerToAgent::InventoryWanted
+        | ServerToAgent::ReadProcesses(_) => {}
         message if !*welcomed => {
             let reason = format!("{message:?} before Welcome").chars().take(200).collect();
             return Err(SessionError::message(server, reason).into());

@@ -2,7 +2,8 @@
 //! runners know the model only up to this layer.
 //!
 //! - `protocol`: versions, limits, and the session of an agent
-//! - `desired`, `task`, `service_logs`, `distribution`, `fleet`: between servers and agents
+//! - `desired`, `task`, `service_logs`, `processes`, `distribution`, `fleet`: between servers and
+//!   agents
 //! - `build`: between servers and runners
 //! - `routing`: between servers and gateways
 //! - `identity`: joining the cluster
@@ -16,6 +17,7 @@ pub mod distribution;
 pub mod fleet;
 pub mod identity;
 pub mod interfaces;
+pub mod processes;
 pub mod protocol;
 pub mod routing;
 pub mod service_logs;

@@ -17,13 +17,14 @@ use swell_records::{
 };
 use swell_values::{
     digest::Digest,
-    ids::{AgentId, DeploymentId, TargetName},
+    ids::{AgentId, DeploymentId, RolloutId, TargetName},
     units::Millis,
 };
 
 use crate::{
     desired::{DesiredChange, DesiredTarget, StateVersion},
     distribution::{DistributionPlan, FetchReport},
+    processes::{ProcessQuery, ProcessReport},
     service_logs::LogRequest,
     task::messages::AssignedTask,
 };
@@ -81,6 +82,8 @@ pub enum AgentToServer {
     Fetched(Vec<FetchReport>),
     /// Whether a disk of the target is full. Sent when that changes; a session begins with false.
     DiskFull(bool),
+    /// The answer to [`ServerToAgent::ReadProcesses`].
+    Processes { rollout: RolloutId, report: ProcessReport },
     /// The agent's answer to each [`ServerToAgent::Heartbeat`]. Because agents answer instead of
     /// using their own timers, a fleet's heartbeats arrive together, and the server wakes up once
     /// for all of them.
@@ -161,6 +164,8 @@ pub enum ServerToAgent {
     Flags { state_version: StateVersion, values: Arc<FlagValues> },
     /// Requests a page of the services' output.
     ReadLogs(Box<LogRequest>),
+    /// Requests a report on the processes of a rollout's releases.
+    ReadProcesses(Box<ProcessQuery>),
     /// The server is alive and the desired state has not changed.
     Heartbeat,
     /// The server refuses this agent. Retrying does not help until the cause is fixed.

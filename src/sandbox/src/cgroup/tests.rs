@@ -66,6 +66,8 @@ fn version_2_limits_are_written_as_documented() {
     fs::write(dir.join("cpu.stat"), "usage_usec 4200\nuser_usec 1\n").unwrap();
     fs::write(dir.join("memory.events"), "oom 3\noom_kill 2\n").unwrap();
     fs::write(dir.join("memory.peak"), "99\n").unwrap();
+    fs::write(dir.join("memory.stat"), "anon_thp 1\nanon 40\nfile 50\n").unwrap();
+    assert_eq!(group.anonymous_bytes(), Some(40));
     assert_eq!(
         group.usage(),
         Usage { memory_peak_bytes: Some(99), cpu_ms: Some(4), oom_kills: 2, refused_forks: 0 }

@@ -330,7 +330,7 @@ impl Session<'_> {
         pending: Pending,
         outgoing: &mut Outgoing<ServerToAgent>,
     ) -> Result<(), DisconnectReason> {
-        let Pending { desired, acknowledged, routed, heartbeat, logs, end } = pending;
+        let Pending { desired, acknowledged, routed, heartbeat, logs, processes, end } = pending;
         let looks = desired || heartbeat && self.is_behind;
         if looks && !self.is_of_target() {
             return Err(DisconnectReason::TargetGone);
@@ -363,12 +363,15 @@ impl Session<'_> {
         let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
         let logs = if self.is_outdated { Default::default() } else { logs };
         let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
+        let processes = if self.is_outdated { Vec::new() } else { processes };
+        let processes = processes.into_iter().map(Box::new).map(ServerToAgent::ReadProcesses);
         let frames = [acknowledged, routed]
             .into_iter()
             .flatten()
             .chain(changes)
             .chain(heartbeat)
             .chain(logs)
+            .chain(processes)
             .collect();
 
         if !send(outgoing, frames).await {

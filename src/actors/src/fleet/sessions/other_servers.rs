@@ -17,7 +17,9 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{fetches::Fetches, series::RunningSeries, table::SessionTable};
+use super::{
+    fetches::Fetches, processes::ProcessQueries, series::RunningSeries, table::SessionTable,
+};
 use crate::{
     fleet::{
         gateway_sessions::{GatewaySessions, GatewayStatus},
@@ -30,6 +32,7 @@ use swell_peers::Peers;
 use swell_values::ids::{AgentId, PipelineName, RolloutId, RunnerName};
 use swell_wire::{
     distribution::Spread,
+    processes::{ProcessQuery, ProcessReports},
     routing::traffic::{RecentTotals, SeriesKey, SeriesPoint, TrialKey, TrialTraffic},
 };
 
@@ -57,6 +60,10 @@ enum Question {
     /// Asks for the spread of this rollout, or of the newest ones.
     Spreads(Option<RolloutId>),
     FullDisks,
+    Processes {
+        query: ProcessQuery,
+        targets: Vec<u32>,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -68,6 +75,7 @@ enum PeerReply {
     BakeSeries(Vec<SeriesPoint>),
     Spreads(BTreeMap<RolloutId, Spread>),
     FullDisks(RoaringBitmap),
+    Processes(ProcessReports),
     LeaseExpired,
 }
 
@@ -87,6 +95,7 @@ pub(super) struct OtherServers {
     pub runners: Arc<RunnerLiveness>,
     pub series: RunningSeries,
     pub fetches: Fetches,
+    pub processes: ProcessQueries,
     /// The servers that answered the last status poll.
     pub answering: Mutex<BTreeSet<u64>>,
 }
@@ -192,6 +201,18 @@ impl OtherServers {
         targets
     }
 
+    /// The latest answers of `targets`, at this server and at all responsive servers.
+    pub async fn poll_processes(&self, query: &ProcessQuery, targets: &[u32]) -> ProcessReports {
+        let mut reports = self.processes.poll(&self.agents, query, targets);
+        let question = Question::Processes { query: query.clone(), targets: targets.to_vec() };
+        for answer in self.ask_all(&question).await {
+            if let PeerReply::Processes(others) = answer {
+                reports.extend(others);
+            }
+        }
+        reports
+    }
+
     async fn ask_all(&self, question: &Question) -> Vec<PeerReply> {
         let servers = self.answering().clone();
         let asking: Vec<_> = servers
@@ -216,6 +237,9 @@ impl OtherServers {
             }
             Question::RecentTraffic(pipeline) => {
                 PeerReply::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref()))
+            }
+            Question::Processes { query, targets } => {
+                PeerReply::Processes(self.processes.poll(&self.agents, &query, &targets))
             }
             Question::FullDisks => PeerReply::FullDisks(self.agents.full_disks()),
             Question::BakeSeries(key) => PeerReply::BakeSeries(self.series.of(&key)),

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use swell_values::units::Millis;
-use swell_wire::{protocol::Refusal, service_logs::LogRequest};
+use swell_wire::{processes::ProcessQuery, protocol::Refusal, service_logs::LogRequest};
 
 /// Maximum number of log requests that wait to be sent to one agent.
 const LOG_REQUESTS_MAX: usize = 64;
@@ -36,8 +36,10 @@ pub(super) struct Pending {
     pub acknowledged: Option<u64>,
     pub routed: Option<u64>,
     pub heartbeat: bool,
-    /// Requests for logs. This is the only kind of message that queues, up to [`LOG_REQUESTS_MAX`].
+    /// Requests for logs, which queue up to [`LOG_REQUESTS_MAX`].
     pub logs: Vec<LogRequest>,
+    /// Queries about processes, at most one for each rollout.
+    pub processes: Vec<ProcessQuery>,
     pub end: Option<End>,
 }
 
@@ -178,6 +180,13 @@ impl Outbox {
             pending.logs.extend(has_capacity.then_some(request));
         });
         has_capacity
+    }
+
+    pub fn query_processes(&self, query: ProcessQuery) {
+        self.fill(|pending| {
+            pending.processes.retain(|waiting| waiting.rollout != query.rollout);
+            pending.processes.push(query);
+        });
     }
 
     pub fn heartbeat(&self) {

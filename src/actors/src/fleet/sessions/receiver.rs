@@ -91,6 +91,10 @@ impl<'s> Receiver<'s> {
                     shared.others.fetches.record(*target, reports, &shared.view.read());
                     continue;
                 }
+                AgentToServer::Processes { rollout, report } => {
+                    shared.others.processes.record(rollout, *target, report);
+                    continue;
+                }
                 AgentToServer::Hello(_) => return DisconnectReason::SecondHello,
                 AgentToServer::Report { sequence, reports } => (sequence, reports),
             };

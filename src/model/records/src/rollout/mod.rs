@@ -5,6 +5,7 @@ mod aggregate;
 pub mod deployed;
 mod deployment;
 pub mod plan;
+pub mod processes;
 pub mod reason;
 pub mod record;
 mod restart;

@@ -1,0 +1,237 @@
+//! Follows the output of all instances to count their errors, and reads their use of CPU and memory
+//! on request. The counts outlive the processes, so that a release can be compared with one that it
+//! replaced, and explained after its rollback. They are kept in memory only.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use super::logs;
+use crate::{
+    errors::{counts::ErrorCounts, scanner::Scanner},
+    state::journal::Instance,
+};
+use swell_sandbox::{cgroup::Cgroup, shim::ShimSpec};
+use swell_system::clock::unix_ms;
+use swell_values::{
+    ids::{ReleaseId, ServiceName},
+    units::{Millis, Timestamp},
+};
+use swell_wire::{
+    processes::{
+        ProcessQuery, ProcessReport, ProcessUsage, REPORTED_PROCESSES_MAX, REPORTED_SERVICES_MAX,
+    },
+    service_logs::LogPosition,
+};
+
+/// Interval at which output is read while no server asks.
+const READ_EVERY: Duration = Duration::from_secs(5);
+
+/// The most output of one process that is read at a time. If a process prints more for long, the
+/// rotation of its output skips the excess.
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// A stack trace counts as complete once its stream has been quiet for this long.
+const COMPLETE_AFTER: Millis = Millis(200);
+
+/// Number of releases of a deployment whose errors are kept after their processes have exited.
+const ENDED_RELEASES_MAX: usize = 3;
+
+/// The monitor of one agent.
+#[derive(Default)]
+pub(crate) struct Monitor {
+    /// The processes that began since the last reading. They have their own lock, so that a start
+    /// never waits for a reading.
+    started: Mutex<Vec<Process>>,
+    /// By the directory of the deployment. The release that started a process last comes last.
+    deployments: Mutex<BTreeMap<PathBuf, Vec<MonitoredRelease>>>,
+}
+
+struct MonitoredRelease {
+    id: ReleaseId,
+    running: BTreeMap<u64, Process>,
+    errors: BTreeMap<ServiceName, ErrorCounts>,
+}
+
+struct Process {
+    /// The directory of the deployment.
+    folder: PathBuf,
+    shim: PathBuf,
+    release: ReleaseId,
+    service: ServiceName,
+    run: u64,
+    started: Instant,
+    started_at: Timestamp,
+    cgroup: Option<Cgroup>,
+    position: Option<LogPosition>,
+    /// The scanners of standard output and standard error, each with the time of its last line.
+    streams: [(Scanner, Timestamp); 2],
+}
+
+impl Monitor {
+    /// Begins to follow the current process of `instance`, whose deployment is in `folder`.
+    pub fn follow(&self, folder: &Path, shim: &Path, instance: &Instance) {
+        lock(&self.started).push(Process {
+            folder: folder.to_owned(),
+            shim: shim.to_owned(),
+            release: instance.release.clone(),
+            service: instance.service.clone(),
+            run: instance.run,
+            started: Instant::now(),
+            started_at: Timestamp(unix_ms()),
+            cgroup: None,
+            position: None,
+            streams: Default::default(),
+        });
+    }
+
+    /// Keeps reading the output of all processes.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(READ_EVERY).await;
+            let monitor = Arc::clone(&self);
+            if let Err(error) = tokio::task::spawn_blocking(move || monitor.read_all()).await {
+                tracing::warn!(%error, "failed to count the errors of instances");
+            }
+        }
+    }
+
+    /// Answers `query` for the deployment in `folder`, including its newest output. Blocking.
+    pub fn report(&self, folder: &Path, query: &ProcessQuery) -> ProcessReport {
+        let mut report = ProcessReport::default();
+        let mut deployments = self.current();
+        let Some(releases) = deployments.get_mut(folder) else { return report };
+        read_releases(releases);
+
+        if let Some(old) = releases.iter().find(|release| release.id == query.old) {
+            for (name, errors) in &old.errors {
+                let service = report.services.entry(name.clone()).or_default();
+                service.is_old_running = old.running.values().any(|one| one.service == *name);
+                service.old_usage = old.usage(name);
+                service.old_errors = Some(errors.kinds());
+            }
+        }
+        if let Some(new) = releases.iter().find(|release| release.id == query.new) {
+            for (name, errors) in &new.errors {
+                let service = report.services.entry(name.clone()).or_default();
+                let known = service.old_errors.as_deref().unwrap_or_default();
+                service.new_errors = Some(errors.except(known, Timestamp(unix_ms())));
+                service.new_usage = new.usage(name);
+            }
+        }
+
+        ProcessReport {
+            services: report.services.into_iter().take(REPORTED_SERVICES_MAX).collect(),
+        }
+    }
+
+    fn read_all(&self) {
+        let mut deployments = self.current();
+        deployments.retain(|folder, _| folder.exists());
+        for releases in deployments.values_mut() {
+            read_releases(releases);
+        }
+    }
+
+    /// Locks the deployments, and adds the processes that have begun.
+    fn current(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Vec<MonitoredRelease>>> {
+        let mut deployments = lock(&self.deployments);
+        let started = std::mem::take(&mut *lock(&self.started));
+        for mut process in started {
+            let spec = ShimSpec::read(&process.shim).ok();
+            process.cgroup = spec.and_then(|spec| Cgroup::new(&spec.cgroup).ok());
+
+            let releases = deployments.entry(process.folder.clone()).or_default();
+            // Numbers of processes begin again after a deployment has left the target.
+            for release in releases.iter_mut() {
+                release.running.remove(&process.run);
+            }
+            let mut release = match releases.iter().position(|one| one.id == process.release) {
+                Some(place) => releases.remove(place),
+                None => MonitoredRelease::new(process.release.clone()),
+            };
+            release.running.insert(process.run, process);
+            releases.push(release);
+        }
+        deployments
+    }
+}
+
+/// Reads the new output of a deployment, and forgets what has ended.
+fn read_releases(releases: &mut Vec<MonitoredRelease>) {
+    for MonitoredRelease { running, errors, .. } in releases.iter_mut() {
+        running.retain(|_, process| {
+            let had_shim = process.shim.exists();
+            process.read(errors.entry(process.service.clone()).or_default(), had_shim);
+            had_shim
+        });
+    }
+
+    let has_ended = |release: &MonitoredRelease| release.running.is_empty();
+    while releases.iter().filter(|release| has_ended(release)).count() > ENDED_RELEASES_MAX
+        && let Some(oldest) = releases.iter().position(has_ended)
+    {
+        releases.remove(oldest);
+    }
+}
+
+impl MonitoredRelease {
+    fn new(id: ReleaseId) -> Self {
+        Self { id, running: BTreeMap::new(), errors: BTreeMap::new() }
+    }
+
+    fn usage(&self, service: &ServiceName) -> Vec<ProcessUsage> {
+        let processes = self.running.values().filter(|process| process.service == *service);
+        processes.filter_map(Process::usage).take(REPORTED_PROCESSES_MAX).collect()
+    }
+}
+
+impl Process {
+    fn read(&mut self, errors: &mut ErrorCounts, has_shim: bool) {
+        let now = Timestamp(unix_ms());
+        let dir =
+            if has_shim { self.shim.clone() } else { logs::kept_dir(&self.folder, &self.shim) };
+
+        let mut bytes = 0;
+        for (line, end) in logs::RunLines::open(&dir, &self.service, self.run, self.position, now) {
+            // An adopted process is older than this agent.
+            self.started_at = self.started_at.min(line.at);
+            let (scanner, last_at) = &mut self.streams[usize::from(line.stderr)];
+            for occurrence in scanner.read(&line.text) {
+                errors.add(occurrence, line.at, self.started_at);
+            }
+            *last_at = line.at;
+            self.position = Some(end);
+
+            bytes += line.weight();
+            if bytes >= READ_BYTES_MAX {
+                return;
+            }
+        }
+
+        for (scanner, last_at) in &mut self.streams {
+            if !has_shim || now.since(*last_at) >= COMPLETE_AFTER {
+                for occurrence in scanner.flush() {
+                    errors.add(occurrence, *last_at, self.started_at);
+                }
+            }
+        }
+    }
+
+    fn usage(&self) -> Option<ProcessUsage> {
+        let cgroup = self.cgroup.as_ref()?;
+        Some(ProcessUsage {
+            run: self.run,
+            age: Millis(self.started.elapsed().as_millis() as u64),
+            cpu_us: cgroup.cpu_us()?,
+            memory_bytes: cgroup.anonymous_bytes()?,
+        })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
