@@ -147,6 +147,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::IdempotencyKeyReused => StatusCode::UNPROCESSABLE_ENTITY,
         Rejection::Protection(rejection) if rejection.is_about_person() => StatusCode::FORBIDDEN,
         Rejection::RevisionChanged { .. } => StatusCode::PRECONDITION_FAILED,
+        Rejection::SignIn(_) => StatusCode::FORBIDDEN,
         Rejection::ArtifactDeleted(_) => StatusCode::GONE,
         Rejection::Exists(_)
         | Rejection::TokenRevoked(_)

@@ -13,10 +13,7 @@ use swell_records::{
     rollout::{Settings, plan::PlannedWave, state::Step},
 };
 use swell_rules::rollout::{checks::OVERTIME, planning::PlannedRollout};
-use swell_values::{
-    ids::EnvironmentName,
-    units::{BasisPoints, Millis},
-};
+use swell_values::{ids::EnvironmentName, units::Millis};
 use swell_wire::routing::traffic::RECENT_WINDOW;
 
 /// Describes a step of `wave`, whose targets must become healthy within `deadline`.

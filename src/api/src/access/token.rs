@@ -56,6 +56,7 @@ impl TokenView {
         let target = token.grant.target.as_ref();
         let (kind, terms) = match &token.credential {
             Credential::Secret => ("secret", None),
+            Credential::SignIn { .. } => ("sign-in", None),
             Credential::Key => ("certificate", None),
             Credential::Join { terms, .. } => ("join", Some(terms.to_string())),
         };

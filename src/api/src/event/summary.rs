@@ -166,6 +166,13 @@ pub fn summary(event: &Event) -> String {
         EventKind::TokenCreated => format!("A token was created for {}", data(DataKey::Holder)),
         EventKind::TokenRevoked => format!("A token of {} was revoked", data(DataKey::Holder)),
         EventKind::TokenLinkUsed => format!("{} signed in with a link", data(DataKey::Holder)),
+        EventKind::ClusterSsoEdited => {
+            format!("The {} of single sign-on changed", data(DataKey::Setting))
+        }
+        EventKind::PersonSignedIn => format!("{name} signed in"),
+        EventKind::PersonSignedOut => format!("{name} signed out"),
+        EventKind::PersonGroupsChanged => format!("The groups of {name} changed"),
+        EventKind::PersonAccessEnded => format!("The identity provider no longer admits {name}"),
         // The names of all other kinds consist of a noun and a past-tense verb, so they can form
         // the sentence.
         kind => {

@@ -29,6 +29,7 @@ pub mod identity;
 pub mod image;
 pub mod lifecycle;
 pub mod notification;
+pub mod person;
 pub mod pipeline;
 pub mod placement;
 pub mod protection;

@@ -38,6 +38,7 @@ pub mod instances;
 mod labels;
 pub mod lifecycle;
 pub mod notification;
+mod person;
 pub mod pipeline;
 pub mod placement;
 pub mod policy;

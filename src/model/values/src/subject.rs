@@ -8,8 +8,9 @@ use crate::{
     digest::Digest,
     ids::{
         BuildId, EnvironmentName, ForgeName, IdError, PipelineName, ReleaseId, RepositoryName,
-        RolloutId, RunnerName, SecretName, TargetName, TaskId, TeamName, TokenId,
+        RolloutId, RunnerName, TargetName, TaskId, TeamName, TokenId,
     },
+    secret::SecretId,
 };
 
 /// Subject of an event, an answer or a rejection. Written `build/b42`.
@@ -21,7 +22,9 @@ pub enum Subject {
     /// The archive, which keeps finished records outside state.
     Archive,
     Token(TokenId),
-    Secret(SecretName),
+    /// A person, by name.
+    Person(String),
+    Secret(SecretId),
     Repository(RepositoryName),
     Forge(ForgeName),
     Pipeline(PipelineName),
@@ -54,6 +57,7 @@ impl fmt::Display for Subject {
             Subject::Archive => f.write_str("archive"),
             Subject::Scheduler => f.write_str("scheduler"),
             Subject::Token(id) => write!(f, "token/{id}"),
+            Subject::Person(name) => write!(f, "person/{name}"),
             Subject::Secret(name) => write!(f, "secret/{name}"),
             Subject::Repository(name) => write!(f, "repository/{name}"),
             Subject::Team(name) => write!(f, "team/{name}"),
@@ -100,6 +104,7 @@ fn parse(text: &str) -> Option<Subject> {
         ("archive", _) => Subject::Archive,
         ("scheduler", _) => Subject::Scheduler,
         ("token", id) => Subject::Token(id.parse().ok()?),
+        ("person", name) => Subject::Person(name.to_owned()),
         ("secret", name) => Subject::Secret(name.parse().ok()?),
         ("repository", name) => Subject::Repository(name.parse().ok()?),
         ("team", name) => Subject::Team(name.parse().ok()?),

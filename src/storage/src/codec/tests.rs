@@ -38,6 +38,7 @@ use swell_records::{
     image::{ImageAction, ImageByName, StoredImage},
     lifecycle::{Cleanup, ReleaseNumbers},
     notification::NotificationCursor,
+    person,
     pipeline::{ConsideredRef, Pipeline},
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, ReleaseUse},
     repository::{Bundle, Ref, RefUpdate, Repository, RepositoryAction},
@@ -91,6 +92,11 @@ macro_rules! of_table {
             Table::Tokens => $function::<Token>($argument),
             Table::TokensByName => $function::<TokenByName>($argument),
             Table::Authority => $function::<Authority>($argument),
+            Table::IdentityProvider => $function::<person::IdentityProvider>($argument),
+            Table::People => $function::<person::Person>($argument),
+            Table::PeopleByAccount => $function::<person::PersonByAccount>($argument),
+            Table::PeopleByRenewal => $function::<person::PersonByRenewal>($argument),
+            Table::ConfirmedLogins => $function::<person::ConfirmedLogin>($argument),
             Table::Secrets => $function::<Secret>($argument),
             Table::SealedValues => $function::<SealedValue>($argument),
             Table::ReleaseSecrets => $function::<ReleaseSecrets>($argument),
@@ -350,12 +356,26 @@ fn print_golden() {
 
     let version = Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true });
     world.ok(SecretAction::Set {
-        name: name("db"),
+        id: name("db"),
         environment: None,
         version,
         scope: None,
         why: None,
     });
+
+    let provider = Box::new(person::IdentityProvider::new("https://id.example", "swell"));
+    let claims = Box::new(person::Claims {
+        issuer: provider.issuer.clone(),
+        subject: "1".into(),
+        name: "lin@example.com".into(),
+        is_name_verified: Some(true),
+        groups: ["shop".into()].into(),
+    });
+    let token = swell_values::digest::Digest([255; 32]);
+    let sign_in = swell_values::ids::TokenId::of(&token);
+    world.ok(person::PersonAction::SetProvider { provider: Some(provider) });
+    world.ok(person::PersonAction::SignIn { claims, refresh_token: Some(vec![1]), token });
+    world.ok(person::PersonAction::ConfirmLogin { code: token, sign_in });
 
     let pins = [(name("production"), [(name("db"), 1)].into())].into();
     world.put(&ReleaseSecrets {

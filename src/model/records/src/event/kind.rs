@@ -112,6 +112,18 @@ names! {
     TokenRevoked => "token.revoked",
     /// A browser signed in with a one-time link.
     TokenLinkUsed => "token.link-used",
+    /// A setting of single sign-on was changed.
+    ClusterSsoEdited => "cluster.sso-edited",
+    /// A person signed in through the identity provider.
+    PersonSignedIn => "person.signed-in",
+    /// A person ended a session.
+    PersonSignedOut => "person.signed-out",
+    /// The identity provider reported other groups for a person.
+    PersonGroupsChanged => "person.groups-changed",
+    /// The identity provider no longer admits a person, so their tokens are refused.
+    PersonAccessEnded => "person.access-ended",
+    /// A person was removed, together with their tokens and grants.
+    PersonRemoved => "person.removed",
     /// A secret got its first value or a new one.
     SecretVersionAdded => "secret.version-added",
     /// One version of a secret was revoked.
@@ -501,6 +513,8 @@ impl EventKind {
                 | ClusterEventsArchived
                 | BackupStarted
                 | TokenLinkUsed
+                | PersonSignedIn
+                | PersonSignedOut
                 | SecretRead
                 | SecretGranted
                 | AccessDenied

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    digest::Digest, event_seq::EventSeq, principal::Principal, subject::Subject, units::Timestamp,
+    digest::Digest, event_seq::EventSeq, principal::Principal, secret::SecretId, subject::Subject,
+    units::Timestamp,
 };
 
 use crate::rejection::Rejection;
@@ -53,6 +54,7 @@ impl Event {
         match &self.subject {
             Subject::Pipeline(name) => Some(name.as_str()),
             Subject::Release(release) => Some(release.pipeline.as_str()),
+            Subject::Secret(SecretId { pipeline: Some(name), .. }) => Some(name.as_str()),
             _ => {
                 let of_release = || Some(self.data.get(&DataKey::Release)?.rsplit_once('@')?.0);
                 self.data.get(&DataKey::Pipeline).map(String::as_str).or_else(of_release)
@@ -64,7 +66,7 @@ impl Event {
     /// secrets, denials, and lost events. Stores keep an index of audited events.
     pub fn is_audited(&self) -> bool {
         self.principal.role.is_person()
-            || matches!(self.subject, Subject::Token(_) | Subject::Secret(_))
+            || matches!(self.subject, Subject::Token(_) | Subject::Secret(_) | Subject::Person(_))
             || matches!(
                 self.kind,
                 EventKind::AccessDenied | EventKind::ServerJoined | EventKind::ClusterEventsLost

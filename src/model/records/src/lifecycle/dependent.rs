@@ -2,8 +2,9 @@
 //! that the change affects.
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{
-    DeploymentId, EnvironmentName, PipelineName, RolloutId, SecretName, ServiceName, TargetName,
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName, PipelineName, RolloutId, ServiceName, TargetName},
+    secret::SecretId,
 };
 
 use crate::domain::DomainName;
@@ -76,7 +77,7 @@ pub enum Consequence {
     /// This many refs of the repository are deleted, together with their commits.
     RefsDeleted(u32),
     /// The environment's own value of this secret is deleted.
-    SecretDeleted(SecretName),
+    SecretDeleted(SecretId),
     /// The pipeline's next release may start a rollout to the environment.
     DeploysAgain {
         environment: EnvironmentName,

@@ -22,6 +22,7 @@ use crate::{
     domain::DomainRejection,
     identity::IdentityRejection,
     lifecycle::Blocker,
+    person::SignInRejection,
     placement::PlacementRejection,
     protection::ProtectionRejection,
     restore::RestoreRejection,
@@ -47,6 +48,12 @@ pub enum RuleError {
 
 impl From<ArchiveRejection> for RuleError {
     fn from(rejection: ArchiveRejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+impl From<SignInRejection> for RuleError {
+    fn from(rejection: SignInRejection) -> Self {
         Self::Rejected(rejection.into())
     }
 }
@@ -184,6 +191,9 @@ pub enum Rejection {
     /// A request to read or change a secret is refused.
     #[error(transparent)]
     Secret(#[from] SecretRejection),
+    /// A sign-in is refused.
+    #[error(transparent)]
+    SignIn(#[from] SignInRejection),
     /// A command is not safe after a restore.
     #[error(transparent)]
     Restore(#[from] RestoreRejection),
@@ -369,6 +379,7 @@ impl Rejection {
             Rejection::Illegal { .. } => "illegal_transition",
             Rejection::RunnerInUse(_) => "runner_in_use",
             Rejection::GatewayConnected(_) => "gateway_connected",
+            Rejection::SignIn(_) => "sign_in_refused",
             Rejection::Secret(rejection) => rejection.code(),
             Rejection::Restore(rejection) => rejection.code(),
             Rejection::Task(rejection) => rejection.code(),
@@ -428,6 +439,8 @@ impl Rejection {
             Rejection::NotFound(Subject::Forge(_)) => "`swell forge ls` lists them".into(),
             Rejection::NotFound(Subject::Token(_)) => "`swell token ls` lists them".into(),
             Rejection::NotFound(Subject::Secret(_)) => "`swell secret ls` lists them".into(),
+            Rejection::NotFound(Subject::Person(_)) => "`swell person ls` lists them".into(),
+            Rejection::SignIn(rejection) => rejection.hint(),
             Rejection::Secret(rejection) => rejection.hint(),
             Rejection::Task(rejection) => rejection.hint(),
             Rejection::Placement(rejection) => rejection.hint(),

@@ -1,7 +1,10 @@
 //! The reasons for which a command is refused after a restore.
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{DeploymentId, EnvironmentName, ReleaseId, SecretName, ServiceName};
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName, ReleaseId, ServiceName},
+    secret::SecretId,
+};
 
 /// Why a command is not safe while the cluster knows less than its fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -29,7 +32,7 @@ pub enum RestoreRejection {
     #[error(
         "the secret {name} was changed after the backup, and the release would get its old value"
     )]
-    StaleSecret { name: SecretName, version: u32 },
+    StaleSecret { name: SecretId, version: u32 },
     #[error("the task began before the cluster was restored")]
     EarlierTask,
 }

@@ -2,21 +2,20 @@
 //! value.
 
 use serde::{Deserialize, Serialize};
-use swell_values::{
-    ids::{EnvironmentName, SecretName},
-    subject::Subject,
-};
+use swell_values::{ids::EnvironmentName, secret::SecretId, subject::Subject};
 
 use super::{Content, Scope};
 
-/// Actions on secrets. They are proposed by administrators unless noted otherwise.
+/// Actions on secrets. Owners manage the secrets of their pipelines, and administrators the shared
+/// ones.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SecretAction {
     /// Adds a version to an entry (`secret.version-added`), changes its scope (`secret.edited`), or
     /// both. A new entry needs a version. Rejected if the new scope would exclude a release that is
     /// running with the secret.
     Set {
-        name: SecretName,
+        #[serde(rename = "name")]
+        id: SecretId,
         environment: Option<EnvironmentName>,
         version: Option<NewVersion>,
         scope: Option<Box<Scope>>,
@@ -24,14 +23,25 @@ pub enum SecretAction {
     },
     /// Destroys a version, and emits `secret.version-revoked`. From then on, consumers get the
     /// current version instead. The current version cannot be revoked.
-    Revoke { name: SecretName, version: u32, why: Option<String> },
+    Revoke {
+        #[serde(rename = "name")]
+        id: SecretId,
+        version: u32,
+        why: Option<String>,
+    },
     /// Destroys the entry of one environment, or all entries, and emits `secret.removed`. Rejected
     /// while a deployment uses such an entry, unless forced.
-    Remove { name: SecretName, environment: Option<EnvironmentName>, force: bool },
+    Remove {
+        #[serde(rename = "name")]
+        id: SecretId,
+        environment: Option<EnvironmentName>,
+        force: bool,
+    },
     /// Records that a value is about to leave a server or be used there, and emits `secret.read`.
     /// Proposed by that server.
     RecordRead {
-        name: SecretName,
+        #[serde(rename = "name")]
+        id: SecretId,
         version: u32,
         /// The build, pipeline or cluster for which the value is read. None if a person reveals it.
         user: Option<Subject>,

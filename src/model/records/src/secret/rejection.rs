@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{EnvironmentName, PipelineName, SecretName};
+use swell_values::{
+    ids::{EnvironmentName, PipelineName},
+    secret::SecretId,
+};
 
 /// Reason why one secret is withheld.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -37,13 +40,15 @@ pub enum SecretRejection {
     #[error("{}", listed(.0))]
     Withheld(BTreeMap<String, Withheld>),
     #[error("secret `{0}` has no version {1}, or it is revoked")]
-    NoVersion(SecretName, u32),
+    NoVersion(SecretId, u32),
     #[error("version {1} of secret `{0}` is the current version, so it cannot be revoked")]
-    Current(SecretName, u32),
+    Current(SecretId, u32),
     #[error("{pipeline} uses secret `{name}` in {environment}")]
-    InUse { name: SecretName, pipeline: PipelineName, environment: EnvironmentName },
-    #[error("only an administrator may set this source, because its code would get secret `{0}`")]
-    Source(SecretName),
+    InUse { name: SecretId, pipeline: PipelineName, environment: EnvironmentName },
+    #[error(
+        "only an administrator may do this, because the pipeline's code would get secret `{0}`"
+    )]
+    Source(SecretId),
 }
 
 fn listed(withheld: &BTreeMap<String, Withheld>) -> String {
@@ -69,12 +74,12 @@ impl SecretRejection {
     pub fn hint(&self) -> String {
         match self {
             Self::Withheld(_) => {
-                "`swell secret ls` shows what each is for; an administrator changes that with `swell secret set`".into()
+                "`swell secret ls` shows what each is for; the pipeline's owner changes that with `swell secret set`".into()
             }
             Self::NoVersion(name, _) => format!("`swell secret history {name}` lists them"),
             Self::Current(name, _) => format!("replace it first: `swell secret rotate {name}`"),
             Self::InUse { .. } => "first deploy a release that does not need it; after `swell secret rm --force`, no further target can start this one, unless `--env` leaves it a general value that it may use".into(),
-            Self::Source(_) => "ask an administrator to give the pipeline its source".into(),
+            Self::Source(_) => "ask an administrator to give the pipeline its source or its name".into(),
         }
     }
 }

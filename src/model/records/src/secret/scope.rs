@@ -1,4 +1,4 @@
-//! The scope of a secret, which lists the uses that an administrator allows.
+//! The scope of a secret, which lists the uses that are allowed.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -32,6 +32,19 @@ pub enum Consumer<'a> {
         git_ref: Option<&'a str>,
         environment: &'a EnvironmentName,
     },
+}
+
+impl<'a> Consumer<'a> {
+    /// The pipeline on whose behalf the secret is used.
+    pub fn pipeline(self) -> Option<&'a PipelineName> {
+        match self {
+            Self::Server(Purpose::Administration) => None,
+            Self::Server(Purpose::Webhook { pipeline } | Purpose::Login { pipeline, .. }) => {
+                Some(pipeline)
+            }
+            Self::Build { pipeline, .. } | Self::Service { pipeline, .. } => Some(pipeline),
+        }
+    }
 }
 
 /// The allowed uses of a value. By default, only administrators can use it.

@@ -4,22 +4,24 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    ids::{EnvironmentName, ReleaseId, SecretName},
+    ids::{EnvironmentName, PipelineName, ReleaseId},
     principal::Principal,
+    secret::SecretId,
     units::Timestamp,
 };
 
 use super::Scope;
 use crate::{
     release::release_key,
-    tables::{Key, ReadTables, Record, Table, TablesError, key},
+    tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
 };
 
 /// A named secret with its values. When a secret is removed, its record stays without entries, so
 /// that version numbers are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
-    pub name: SecretName,
+    #[serde(rename = "name")]
+    pub id: SecretId,
     /// At most one entry per environment, plus at most one general entry.
     pub entries: Vec<Entry>,
     /// The highest version number used so far in any entry.
@@ -29,6 +31,26 @@ pub struct Secret {
 }
 
 impl Secret {
+    /// The key of a pipeline's own secret, or of the shared one for `None`.
+    pub fn key_in(pipeline: Option<&PipelineName>, name: &str) -> Key {
+        pipeline.map_or_else(Key::all, Self::prefix).then(name)
+    }
+
+    /// The key of the secret with this id.
+    pub fn key_of(id: &SecretId) -> Key {
+        Self::key_in(id.pipeline.as_ref(), id.name.as_str())
+    }
+
+    /// The key prefix of a pipeline's own secrets. The number sorts them before all shared ones.
+    pub fn prefix(pipeline: &PipelineName) -> Key {
+        key(0_u64).then(pipeline.as_str())
+    }
+
+    /// The range of the shared secrets.
+    pub fn shared() -> Scan {
+        Scan::all().after(key(1_u64))
+    }
+
     /// The entry of exactly this environment, or the general one for `None`.
     pub fn entry(&self, environment: Option<&EnvironmentName>) -> Option<&Entry> {
         self.entries.iter().find(|entry| entry.environment.as_ref() == environment)
@@ -46,7 +68,7 @@ impl Record for Secret {
     const TABLE: Table = Table::Secrets;
 
     fn key(&self) -> Key {
-        key(self.name.as_str())
+        Self::key_of(&self.id)
     }
 }
 
@@ -105,15 +127,16 @@ pub enum Content {
 /// The ciphertext of a version. It is deleted when the version is revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedValue {
-    pub name: SecretName,
+    #[serde(rename = "name")]
+    pub id: SecretId,
     pub version: u32,
     pub bytes: Vec<u8>,
 }
 
 impl SealedValue {
     /// The key of one version of a secret.
-    pub fn key_of(name: &SecretName, version: u32) -> Key {
-        key(name.as_str()).then(version)
+    pub fn key_of(id: &SecretId, version: u32) -> Key {
+        Secret::key_of(id).then(version)
     }
 }
 
@@ -121,7 +144,7 @@ impl Record for SealedValue {
     const TABLE: Table = Table::SealedValues;
 
     fn key(&self) -> Key {
-        Self::key_of(&self.name, self.version)
+        Self::key_of(&self.id, self.version)
     }
 }
 
@@ -132,7 +155,7 @@ pub struct ReleaseSecrets {
     pub release: ReleaseId,
     /// The ref that the release's code and settings are known to come from.
     pub git_ref: Option<String>,
-    pub pins: BTreeMap<EnvironmentName, BTreeMap<SecretName, u32>>,
+    pub pins: BTreeMap<EnvironmentName, BTreeMap<SecretId, u32>>,
 }
 
 impl ReleaseSecrets {
@@ -145,9 +168,11 @@ impl ReleaseSecrets {
         Ok(tables.get(&release_key(release))?.unwrap_or_else(empty))
     }
 
-    /// The version of a secret that the release is pinned to in an environment, if any.
-    pub fn pinned(&self, environment: &EnvironmentName, name: &SecretName) -> Option<u32> {
-        self.pins.get(environment)?.get(name).copied()
+    /// The secret called `name`, and its version, that the release pins in an environment.
+    pub fn pinned(&self, environment: &EnvironmentName, name: &str) -> Option<(&SecretId, u32)> {
+        let (id, version) =
+            self.pins.get(environment)?.iter().find(|(id, _)| id.name.as_str() == name)?;
+        Some((id, *version))
     }
 }
 

@@ -31,6 +31,16 @@ pub enum Table {
     TokensByExpiry,
     /// The cluster's certificate authority.
     Authority,
+    /// The settings of the identity provider.
+    IdentityProvider,
+    /// The people who have signed in through the provider, by name.
+    People,
+    /// Names of people, by issuer and subject.
+    PeopleByAccount,
+    /// Names of people, by the time of their next renewal.
+    PeopleByRenewal,
+    /// The confirmed codes of `swell login`.
+    ConfirmedLogins,
     /// Secrets, without their values.
     Secrets,
     /// Ciphertexts, by secret and version.
@@ -189,13 +199,18 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 88] = [
+    pub const ALL: [Table; 93] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
         Table::TokensByName,
         Table::TokensByExpiry,
         Table::Authority,
+        Table::IdentityProvider,
+        Table::People,
+        Table::PeopleByAccount,
+        Table::PeopleByRenewal,
+        Table::ConfirmedLogins,
         Table::Secrets,
         Table::SealedValues,
         Table::ReleaseSecrets,
@@ -289,6 +304,11 @@ impl Table {
             Table::TokensByName => "tokens_by_name",
             Table::TokensByExpiry => "tokens_by_expiry",
             Table::Authority => "authority",
+            Table::IdentityProvider => "identity_provider",
+            Table::People => "people",
+            Table::PeopleByAccount => "people_by_account",
+            Table::PeopleByRenewal => "people_by_renewal",
+            Table::ConfirmedLogins => "confirmed_logins",
             Table::Secrets => "secrets",
             Table::SealedValues => "sealed_values",
             Table::ReleaseSecrets => "release_secrets",

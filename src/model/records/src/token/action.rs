@@ -44,6 +44,8 @@ pub enum Denial {
     UnknownToken,
     TokenExpired,
     TokenRevoked,
+    /// The identity provider does not vouch for the token's holder.
+    AccessEnded,
     /// A join token has no use left.
     TokenUsedUp,
     /// The cluster does not know the key of the certificate.
@@ -68,6 +70,7 @@ impl Denial {
             Denial::UnknownToken => "unknown-token",
             Denial::TokenExpired => "token-expired",
             Denial::TokenRevoked => "token-revoked",
+            Denial::AccessEnded => "access-ended",
             Denial::TokenUsedUp => "token-used-up",
             Denial::UnknownCertificate => "unknown-certificate",
             Denial::CertificateExpired => "certificate-expired",

@@ -7,7 +7,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::EnvironmentName;
+use swell_values::{ids::EnvironmentName, units::Timestamp};
 
 use super::grant::joined;
 
@@ -16,6 +16,11 @@ use super::grant::joined;
 pub enum Credential {
     /// A secret, sent with each request.
     Secret,
+    /// The secret of a sign-in through the identity provider, which alone can renew it.
+    SignIn {
+        /// No renewal reaches past this time.
+        ends_at: Timestamp,
+    },
     /// The public key of a machine that joined. The machine proves possession of the key in each
     /// TLS handshake.
     Key,

@@ -14,7 +14,7 @@ use swell_values::{
 };
 use utoipa::ToSchema;
 
-use super::{Credential, Denial, Grant};
+use super::{Credential, Denial, EndedSessions, Grant};
 use crate::{
     authority::Authority,
     tables::{Key, ReadTables, Record, Scan, Table, TablesError, key},
@@ -43,6 +43,8 @@ pub struct Token {
     /// The cluster's uptime at which the token's lifetime is over.
     pub expires_at_uptime: Millis,
     pub is_revoked: bool,
+    #[serde(default, skip_serializing_if = "EndedSessions::is_empty")]
+    pub ended_sessions: EndedSessions,
 }
 
 /// State of a token at some time.
@@ -69,6 +71,11 @@ impl Token {
     /// The id by which people and events refer to the token.
     pub fn id(&self) -> TokenId {
         TokenId::of(&self.hash)
+    }
+
+    /// Whether the token comes from a sign-in through the identity provider.
+    pub fn is_sign_in(&self) -> bool {
+        matches!(self.credential, Credential::SignIn { .. })
     }
 
     /// The state at `now`.
@@ -156,6 +163,7 @@ impl Token {
                 (ExpiryGroup::People, self.expires_at)
             }
             Credential::Secret => (ExpiryGroup::Machines, self.expires_at),
+            Credential::SignIn { .. } => (ExpiryGroup::SignIns, self.expires_at),
             Credential::Join { .. } => (ExpiryGroup::JoinTokens, self.expires_at),
             Credential::Key => {
                 (ExpiryGroup::Keys, Timestamp(self.expires_at_uptime.0).plus(RENEWAL_GRACE))
@@ -196,6 +204,7 @@ pub enum ExpiryGroup {
     JoinTokens,
     /// Keys of machines, which are ordered by the cluster uptime at which they lapse.
     Keys,
+    SignIns,
 }
 
 /// Index of tokens by expiry.

@@ -2,6 +2,7 @@
 
 use swell_records::{
     access::{Forbidden, Lack, Permission},
+    person::Person,
     rejection::{Rejection, RuleError},
     tables::{ReadTables, TablesError},
     team::{Grant, Grantee, Scope, TeamRole},
@@ -146,6 +147,6 @@ fn grantees<T: ReadTables>(tables: &T, principal: &Principal) -> Result<Vec<Gran
 }
 
 /// The groups that the identity provider last reported for a person.
-fn groups_of<T: ReadTables>(_tables: &T, _person: &Principal) -> Result<Vec<String>, TablesError> {
-    Ok(Vec::new())
+fn groups_of<T: ReadTables>(tables: &T, person: &Principal) -> Result<Vec<String>, TablesError> {
+    Ok(Person::get(tables, &person.name)?.into_iter().flat_map(|person| person.groups).collect())
 }

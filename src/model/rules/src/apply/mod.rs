@@ -132,6 +132,7 @@ fn dispatch<T: Tables>(
         Action::Token(action) => crate::token::apply::apply(context, action),
         Action::Identity(action) => crate::identity::apply::apply(context, action),
         Action::Secret(action) => crate::secret::apply::apply(context, action),
+        Action::Person(action) => crate::person::apply::apply(context, action),
         Action::Repository(action) => crate::repository::apply::apply(context, action),
         Action::Pipeline(action) => crate::pipeline::apply::apply(context, action),
         Action::Trigger(action) => crate::trigger::apply::apply(context, action),

@@ -202,9 +202,9 @@ fn check_secrets<T: ReadTables>(
     let decided =
         versions::decide(tables, release, &deployment.environment, Some(deployment), Pins::new())?;
     let Some((_, granted)) = decided else { return Ok(()) };
-    for Granted { name, version } in granted {
-        if detachment.lost_secrets.get(&name).is_some_and(|lost| version.created_at < *lost) {
-            return Err(RestoreRejection::StaleSecret { name, version: version.number }.into());
+    for Granted { id, version } in granted {
+        if detachment.lost_secrets.get(&id.name).is_some_and(|lost| version.created_at < *lost) {
+            return Err(RestoreRejection::StaleSecret { name: id, version: version.number }.into());
         }
     }
     Ok(())

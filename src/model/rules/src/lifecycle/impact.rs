@@ -128,7 +128,7 @@ pub fn consequences<T: ReadTables>(
         Action::Environment(EnvironmentAction::Remove { name }) => {
             found.bound_data(deployments_in(tables, name)?)?;
             let secrets = of_environment(tables, name)?.into_iter();
-            found.all.extend(secrets.map(|secret| Consequence::SecretDeleted(secret.name)));
+            found.all.extend(secrets.map(|secret| Consequence::SecretDeleted(secret.id)));
             found.files_that_name(name)?;
         }
         Action::Pipeline(PipelineAction::Edit {

@@ -32,7 +32,7 @@ use super::{
 use crate::{
     context::{Context, invalid},
     protection::apply::check_source_change,
-    secret::lifecycle::check_new_source,
+    secret::lifecycle::{check_new_name, check_new_source},
     trigger::apply::follow_source,
 };
 
@@ -78,7 +78,7 @@ pub(crate) fn apply<T: Tables>(
 fn create<T: Tables>(context: &mut Context<'_, T>, draft: Pipeline) -> Result<Subject, RuleError> {
     let subject = Subject::Pipeline(draft.name.clone());
     let first_release = take_name(context.tables, &draft.name)?;
-    check_new_source(context, &draft.name)?;
+    check_new_name(context, &draft.name)?;
     check(context, &draft)?;
     follow_source(context, &draft)?;
 

@@ -32,6 +32,7 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
         context.tables.put(&flags)?;
     }
     crate::domain::restored::begin(context.tables)?;
+    crate::person::sign_ins::end_after_restore(context)?;
     delete_first::<Presence, T>(context.tables, SCAN_RECORDS_MAX)?;
 
     context.cluster.next_rollout = number_past(context.cluster.next_rollout);

@@ -13,7 +13,6 @@ use swell_records::{
         state::number_past,
     },
     rollout::Deployment,
-    secret::Secret,
     tables::{Tables, key},
 };
 use swell_values::ids::{DeploymentId, GatewayId};
@@ -21,6 +20,7 @@ use swell_values::ids::{DeploymentId, GatewayId};
 use crate::{
     context::{Context, invalid},
     detachment::attach::{detach, flags_of},
+    secret::lookup::Candidates,
 };
 
 /// The most unknown targets that a deployment remembers.
@@ -102,9 +102,9 @@ fn add_lost_secrets<T: Tables>(
     held: &HeldRelease,
 ) -> Result<(), RuleError> {
     for (name, set_at) in held.secrets.iter().take(HELD_MAX) {
-        let secret: Option<Secret> = context.tables.get(&key(name.as_str()))?;
-        let entries = secret.map(|secret| secret.entries).unwrap_or_default();
-        let mut versions = entries.iter().flat_map(|entry| &entry.versions);
+        let candidates =
+            Candidates::load(&*context.tables, Some(&held.release.pipeline), name.as_str())?;
+        let mut versions = candidates.all_versions();
         let is_known = versions.any(|version| version.created_at == *set_at);
         if is_known || detachment.lost_secrets.len() >= HELD_MAX {
             continue;

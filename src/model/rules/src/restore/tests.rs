@@ -329,7 +329,7 @@ fn first_migration_is_asked_about_although_the_deployment_has_attached_by_itself
 fn set_secret(world: &mut World) -> Timestamp {
     let scope = Scope { pipelines: [name("shop")].into(), services: true, ..Scope::default() };
     world.ok(SecretAction::Set {
-        name: name("db"),
+        id: name("db"),
         environment: None,
         version: Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true }),
         scope: Some(Box::new(scope)),

@@ -11,8 +11,8 @@ use swell_records::{
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, deployment_key, deployments_of},
     secret::{
-        Content, Entry, Purpose, ReleaseSecrets, SealedValue, Secret, SecretRejection, Version,
-        Withheld, scope::Consumer,
+        Content, Purpose, ReleaseSecrets, SealedValue, Secret, SecretRejection, Version, Withheld,
+        scope::Consumer,
     },
     tables::{ReadTables, TablesError, key},
     task::{TaskRun, Trigger},
@@ -21,15 +21,17 @@ use swell_records::{
 use swell_values::{
     ids::{EnvironmentName, ReleaseId, SecretName},
     principal::Role,
+    secret::SecretId,
     subject::Subject,
 };
 
+use super::lookup::{Candidates, Choice};
 use crate::branches::is_ref_at_commit;
 
 /// A version of a secret that the consumer is allowed to get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Granted {
-    pub name: SecretName,
+    pub id: SecretId,
     pub version: Version,
 }
 
@@ -43,10 +45,10 @@ impl Granted {
             return Ok(Content::Vault(reference.clone()));
         }
         let sealed: Option<SealedValue> =
-            tables.get(&SealedValue::key_of(&self.name, self.version.number))?;
+            tables.get(&SealedValue::key_of(&self.id, self.version.number))?;
         Ok(Content::Sealed(
             sealed
-                .ok_or_else(|| SecretRejection::NoVersion(self.name.clone(), self.version.number))?
+                .ok_or_else(|| SecretRejection::NoVersion(self.id.clone(), self.version.number))?
                 .bytes,
         ))
     }
@@ -56,33 +58,10 @@ impl Granted {
 ///
 /// # Errors
 /// When there is no such secret.
-pub fn existing<T: ReadTables>(tables: &T, name: &SecretName) -> Result<Secret, RuleError> {
+pub fn existing<T: ReadTables>(tables: &T, id: &SecretId) -> Result<Secret, RuleError> {
     let secret =
-        tables.get::<Secret>(&key(name.as_str()))?.filter(|secret| !secret.entries.is_empty());
-    secret.ok_or_else(|| Rejection::NotFound(Subject::Secret(name.clone())).into())
-}
-
-/// Chooses the version for `environment`. This is the newest unrevoked version for which
-/// `is_pinned` holds, or else the current version.
-fn choose<'s>(
-    secret: &'s Secret,
-    environment: Option<&EnvironmentName>,
-    is_pinned: impl Fn(&Version) -> bool,
-) -> Option<(&'s Entry, &'s Version)> {
-    let entries = || secret.entry(environment).into_iter().chain(secret.entry(None));
-    let versions =
-        || entries().flat_map(|entry| entry.usable().map(move |version| (entry, version)));
-    versions().find(|(_, version)| is_pinned(version)).or_else(|| versions().next())
-}
-
-/// The version of `name` that a new build would get in `environment`.
-pub(crate) fn current_version<T: ReadTables>(
-    tables: &T,
-    name: &SecretName,
-    environment: &EnvironmentName,
-) -> Result<Option<u32>, TablesError> {
-    let Some(secret) = tables.get::<Secret>(&key(name.as_str()))? else { return Ok(None) };
-    Ok(choose(&secret, Some(environment), |_| false).map(|(_, version)| version.number))
+        tables.get::<Secret>(&Secret::key_of(id))?.filter(|secret| !secret.entries.is_empty());
+    secret.ok_or_else(|| Rejection::NotFound(Subject::Secret(id.clone())).into())
 }
 
 /// Grants all secrets in `wanted`, or fails with a list of all that are withheld. `wanted` maps
@@ -91,22 +70,22 @@ fn grant<T: ReadTables>(
     tables: &T,
     wanted: BTreeMap<&str, bool>,
     consumer: Consumer<'_>,
-    is_pinned: impl Fn(&SecretName, &Version) -> bool,
+    is_pinned: impl Fn(&Choice<'_>) -> bool,
 ) -> Result<Vec<Granted>, RuleError> {
     let environment =
         if let Consumer::Service { environment, .. } = consumer { Some(environment) } else { None };
     let mut granted = Vec::new();
     let mut withheld = BTreeMap::new();
     for (name, needs_text) in wanted {
-        let secret = tables.get::<Secret>(&key(name))?.filter(|secret| !secret.entries.is_empty());
-        let decided = secret.ok_or(Withheld::Missing).and_then(|secret| {
-            let chosen = choose(&secret, environment, |version| is_pinned(&secret.name, version));
-            let (entry, version) = chosen.ok_or(Withheld::Environment)?;
+        let candidates = Candidates::load(tables, consumer.pipeline(), name)?;
+        let absent = if candidates.is_empty() { Withheld::Missing } else { Withheld::Environment };
+        let chosen = candidates.choose(environment, &is_pinned).ok_or(absent);
+        let decided = chosen.and_then(|Choice { id, entry, version }| {
             entry.scope.check(consumer)?;
             if needs_text && !version.is_text {
                 return Err(Withheld::Binary);
             }
-            Ok(Granted { name: secret.name.clone(), version: version.clone() })
+            Ok(Granted { id: id.clone(), version: version.clone() })
         });
         match decided {
             Ok(one) => granted.push(one),
@@ -127,33 +106,30 @@ pub fn for_server<T: ReadTables>(
     purpose: &Purpose,
 ) -> Result<Granted, RuleError> {
     let mut granted =
-        grant(tables, [(name.as_str(), false)].into(), Consumer::Server(purpose), |_, _| false)?;
-    granted.pop().ok_or_else(|| Rejection::NotFound(Subject::Secret(name.clone())).into())
+        grant(tables, [(name.as_str(), false)].into(), Consumer::Server(purpose), |_| false)?;
+    granted.pop().ok_or_else(|| no_entry(name).into())
 }
 
-/// Grants an administrator the version with `number`. Without a number, grants the current version
-/// for `environment`.
+/// Grants the secret's owner the version with `number`. Without a number, grants the current
+/// version for `environment`.
 ///
 /// # Errors
 /// When there is no such version.
-pub fn for_administrator<T: ReadTables>(
+pub fn for_owner<T: ReadTables>(
     tables: &T,
-    name: &SecretName,
+    id: &SecretId,
     environment: Option<&EnvironmentName>,
     number: Option<u32>,
 ) -> Result<Granted, RuleError> {
-    let secret = existing(tables, name)?;
+    let secret = existing(tables, id)?;
+    let candidates = Candidates::only(&secret);
     let version = match number {
-        Some(number) => secret
-            .version(number)
-            .ok_or_else(|| SecretRejection::NoVersion(name.clone(), number))?,
-        None => {
-            let (_, current) =
-                choose(&secret, environment, |_| false).ok_or_else(|| no_entry(name))?;
-            current
+        Some(number) => {
+            secret.version(number).ok_or_else(|| SecretRejection::NoVersion(id.clone(), number))?
         }
+        None => candidates.current(environment).ok_or_else(|| no_entry(&id.name))?.version,
     };
-    Ok(Granted { name: name.clone(), version: version.clone() })
+    Ok(Granted { id: id.clone(), version: version.clone() })
 }
 
 fn no_entry(name: &SecretName) -> SecretRejection {
@@ -179,7 +155,7 @@ pub fn for_build<T: ReadTables>(
     let wanted = names.iter().map(|name| (name.as_str(), false)).collect();
     let git_ref = proven_ref(tables, build)?;
     let consumer = Consumer::Build { pipeline: &build.pipeline, git_ref };
-    grant(tables, wanted, consumer, |_, version| version.created_at <= attempt.assigned_at)
+    grant(tables, wanted, consumer, |choice| choice.version.created_at <= attempt.assigned_at)
 }
 
 /// Returns the build's ref if it can be trusted: either the servers themselves saw the ref at the
@@ -221,8 +197,8 @@ pub(super) fn for_release<T: ReadTables>(
         git_ref: record.git_ref.as_deref(),
         environment,
     };
-    grant(tables, named_by(release), consumer, |name, version| {
-        record.pinned(environment, name) == Some(version.number)
+    grant(tables, named_by(release), consumer, |choice| {
+        choice.is(record.pinned(environment, choice.id.name.as_str()))
     })
 }
 
@@ -311,8 +287,8 @@ fn named_in<'s, T: ReadTables>(
         git_ref: record.git_ref.as_deref(),
         environment,
     };
-    grant(tables, wanted, consumer, |name, version| {
-        record.pinned(environment, name) == Some(version.number)
+    grant(tables, wanted, consumer, |choice| {
+        choice.is(record.pinned(environment, choice.id.name.as_str()))
     })
 }
 
@@ -335,17 +311,20 @@ pub fn replacements<T: ReadTables>(
     environment: &EnvironmentName,
 ) -> Result<Vec<Replacement>, TablesError> {
     let mut found = Vec::new();
-    for (name, pinned) in
+    for (id, pinned) in
         ReleaseSecrets::load(tables, release)?.pins.remove(environment).unwrap_or_default()
     {
-        let Some(secret) = tables.get::<Secret>(&key(name.as_str()))? else { continue };
-        let given = choose(&secret, Some(environment), |version| version.number == pinned)
-            .map(|(_, version)| version.number);
-        found.extend(given.filter(|given| *given != pinned).map(|current| Replacement {
-            name,
-            revoked: pinned,
-            current,
-        }));
+        let pin = Some((&id, pinned));
+        let candidates = Candidates::load(tables, Some(&release.pipeline), id.name.as_str())?;
+        if let Some(given) = candidates.choose(Some(environment), |choice| choice.is(pin))
+            && !given.is(pin)
+        {
+            found.push(Replacement {
+                name: id.name,
+                revoked: pinned,
+                current: given.version.number,
+            });
+        }
     }
     Ok(found)
 }
@@ -355,7 +334,8 @@ pub fn replacements<T: ReadTables>(
 pub struct Usage {
     pub environment: EnvironmentName,
     pub release: ReleaseId,
-    pub version: u32,
+    /// None if the release still pins another secret of the same name.
+    pub version: Option<u32>,
     /// Whether a new release would get a different version. False for a release that runs only on
     /// retained targets, because no rollout would change those targets.
     pub is_outdated: bool,
@@ -371,10 +351,11 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
     for pipeline in
         secret.entries.iter().flat_map(|entry| &entry.scope.pipelines).collect::<BTreeSet<_>>()
     {
+        let name = secret.id.name.as_str();
+        let candidates = Candidates::load(tables, Some(pipeline), name)?;
         for deployment in deployments_of(tables, pipeline)?.iter().map(Deployment::as_recorded) {
             let environment = &deployment.environment;
-            let current =
-                choose(secret, Some(environment), |_| false).map(|(_, version)| version.number);
+            let current = candidates.current(Some(environment));
             let mut coming = BTreeSet::new();
             for id in deployment.open_rollouts() {
                 coming.extend(tables.get::<RolloutHead>(&key(id.0))?.map(|head| head.release));
@@ -383,15 +364,18 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
             let mut releases = assigned_releases(tables, &deployment)?;
             releases.extend(coming.iter().cloned());
             for release in releases {
-                let Some(version) =
-                    ReleaseSecrets::load(tables, &release)?.pinned(environment, &secret.name)
-                else {
+                let record = ReleaseSecrets::load(tables, &release)?;
+                let pin = record.pinned(environment, name);
+                let Some((pinned, number)) = pin else { continue };
+                let version = (*pinned == secret.id).then_some(number);
+                if version.is_none() && current.is_none_or(|current| *current.id != secret.id) {
                     continue;
-                };
+                }
+
                 let counts = deployment.rollout.is_some()
                     || deployment.stable.as_ref() == Some(&release)
                     || coming.contains(&release);
-                let is_outdated = counts && current != Some(version);
+                let is_outdated = counts && !current.is_some_and(|current| current.is(pin));
                 found.push(Usage {
                     environment: environment.clone(),
                     release,
@@ -407,9 +391,10 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
 /// Whether the release of `usage` gets the value that is specific to `environment`, rather than the
 /// general value.
 pub(super) fn gets_value_of(secret: &Secret, usage: &Usage, environment: &EnvironmentName) -> bool {
-    let chosen =
-        choose(secret, Some(&usage.environment), |version| version.number == usage.version);
-    chosen.is_some_and(|(entry, _)| entry.environment.as_ref() == Some(environment))
+    let candidates = Candidates::only(secret);
+    let chosen = candidates
+        .choose(Some(&usage.environment), |choice| Some(choice.version.number) == usage.version);
+    chosen.is_some_and(|chosen| chosen.entry.environment.as_ref() == Some(environment))
 }
 
 /// Refuses a change to `secret` that would deny it to a `running` release. A failed rollout could
@@ -419,17 +404,20 @@ pub(super) fn check_still_allowed<T: ReadTables>(
     secret: &Secret,
     running: Vec<Usage>,
 ) -> Result<(), RuleError> {
-    for Usage { environment, release, version: pinned, .. } in running {
+    let candidates = Candidates::only(secret);
+    for Usage { environment, release, version, .. } in running {
+        let Some(pinned) = version else { continue };
         let git_ref = ReleaseSecrets::load(tables, &release)?.git_ref;
         let consumer = Consumer::Service {
             pipeline: &release.pipeline,
             git_ref: git_ref.as_deref(),
             environment: &environment,
         };
-        let chosen = choose(secret, Some(&environment), |version| version.number == pinned);
-        if chosen.is_some_and(|(entry, _)| entry.scope.check(consumer).is_err()) {
+        let chosen =
+            candidates.choose(Some(&environment), |choice| choice.version.number == pinned);
+        if chosen.is_some_and(|chosen| chosen.entry.scope.check(consumer).is_err()) {
             return Err(SecretRejection::InUse {
-                name: secret.name.clone(),
+                name: secret.id.clone(),
                 pipeline: release.pipeline,
                 environment,
             }

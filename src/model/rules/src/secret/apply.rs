@@ -7,12 +7,9 @@ use swell_records::{
         Content, Entry, NewVersion, Scope, SealedValue, Secret, SecretAction, SecretRejection,
         Version,
     },
-    tables::{Tables, key},
+    tables::{Scan, Tables},
 };
-use swell_values::{
-    ids::{EnvironmentName, SecretName},
-    subject::Subject,
-};
+use swell_values::{ids::EnvironmentName, secret::SecretId, subject::Subject};
 
 use super::access::{check_still_allowed, existing, gets_value_of, usages};
 use crate::context::{Context, Draft, invalid};
@@ -26,40 +23,41 @@ const ENTRIES_MAX: usize = 64;
 /// name in bytes.
 const SCOPE_NAMES_MAX: usize = 256;
 const SCOPE_NAME_BYTES_MAX: usize = 255;
+/// Maximum number of versions in all secrets of one pipeline. A removed secret counts as one.
+const PIPELINE_VERSIONS_MAX: usize = 2000;
 
 pub(crate) fn apply<T: Tables>(
     context: &mut Context<'_, T>,
     action: &SecretAction,
 ) -> Result<Subject, RuleError> {
     let secret = match action {
-        SecretAction::Set { name, environment, version, scope, why } => {
+        SecretAction::Set { id, environment, version, scope, why } => {
             let new =
-                || Secret { name: name.clone(), entries: Vec::new(), last_version: 0, revision: 0 };
-            let mut secret = context.tables.get(&key(name.as_str()))?.unwrap_or_else(new);
+                || Secret { id: id.clone(), entries: Vec::new(), last_version: 0, revision: 0 };
+            let mut secret = context.tables.get(&Secret::key_of(id))?.unwrap_or_else(new);
             let place =
                 find_or_add_entry(context, &mut secret, environment.as_ref(), version.is_some())?;
             if let Some(version) = version {
+                check_room(context, id)?;
                 add_version(context, &mut secret, place, version, why.as_ref())?;
             }
             if let Some(scope) = scope {
                 let running = usages(context.tables, &secret)?;
-                set_scope(context, name, &mut secret.entries[place], scope, why.as_ref())?;
+                set_scope(context, id, &mut secret.entries[place], scope, why.as_ref())?;
                 check_still_allowed(context.tables, &secret, running)?;
             }
             secret
         }
-        SecretAction::Revoke { name, version, why } => {
-            revoke(context, name, *version, why.as_ref())?
+        SecretAction::Revoke { id, version, why } => revoke(context, id, *version, why.as_ref())?,
+        SecretAction::Remove { id, environment, force } => {
+            remove(context, id, environment.as_ref(), *force)?
         }
-        SecretAction::Remove { name, environment, force } => {
-            remove(context, name, environment.as_ref(), *force)?
-        }
-        SecretAction::RecordRead { name, version, user, why } => {
-            existing(context.tables, name)?
+        SecretAction::RecordRead { id, version, user, why } => {
+            existing(context.tables, id)?
                 .version(*version)
-                .ok_or_else(|| SecretRejection::NoVersion(name.clone(), *version))?;
+                .ok_or_else(|| SecretRejection::NoVersion(id.clone(), *version))?;
             let event = context
-                .event(Subject::Secret(name.clone()), EventKind::SecretRead)
+                .event(Subject::Secret(id.clone()), EventKind::SecretRead)
                 .data(DataKey::Version, version);
             event
                 .data(
@@ -67,14 +65,30 @@ pub(crate) fn apply<T: Tables>(
                     user.as_ref().map_or_else(|| "reveal".to_owned(), Subject::to_string),
                 )
                 .why_given(why.as_ref());
-            return Ok(Subject::Secret(name.clone()));
+            return Ok(Subject::Secret(id.clone()));
         }
     };
 
-    let subject = Subject::Secret(secret.name.clone());
+    let subject = Subject::Secret(secret.id.clone());
     context.check_revision(&subject, secret.revision)?;
     context.tables.put(&Secret { revision: context.index, ..secret })?;
     Ok(subject)
+}
+
+/// Bounds what the owner of a pipeline can add to state.
+fn check_room<T: Tables>(context: &Context<'_, T>, id: &SecretId) -> Result<(), RuleError> {
+    let Some(pipeline) = &id.pipeline else { return Ok(()) };
+    let mut versions = 0;
+    context.tables.for_each(Scan::prefix(Secret::prefix(pipeline)), |secret: Secret| {
+        versions += secret.entries.iter().flat_map(Entry::usable).count().max(1);
+    })?;
+    if versions < PIPELINE_VERSIONS_MAX {
+        return Ok(());
+    }
+    Err(invalid(
+        "value",
+        format!("the secrets of {pipeline} have {versions} versions; revoke old ones first"),
+    ))
 }
 
 /// Returns the index of the entry for `environment`, adding the entry if necessary.
@@ -132,14 +146,14 @@ fn add_version<T: Tables>(
     };
     secret.last_version += 1;
 
-    let name = &secret.name;
+    let id = &secret.id;
     let number = secret.last_version;
     let entry = &mut secret.entries[place];
     let vault = match &new.content {
         Content::Vault(reference) => Some(reference.clone()),
         Content::Sealed(bytes) => {
             context.tables.put(&SealedValue {
-                name: name.clone(),
+                id: id.clone(),
                 version: number,
                 bytes: bytes.clone(),
             })?;
@@ -161,14 +175,14 @@ fn add_version<T: Tables>(
     );
 
     for old in entry.versions.split_off(entry.versions.len().min(VERSIONS_MAX)) {
-        if running.iter().any(|usage| usage.version == old.number) {
+        if running.iter().any(|usage| usage.version == Some(old.number)) {
             entry.versions.push(old);
         } else {
-            context.tables.delete::<SealedValue>(&SealedValue::key_of(name, old.number))?;
+            context.tables.delete::<SealedValue>(&SealedValue::key_of(id, old.number))?;
         }
     }
 
-    event_of(context, name, entry, EventKind::SecretVersionAdded)
+    event_of(context, id, entry, EventKind::SecretVersionAdded)
         .data(DataKey::Version, number)
         .why_given(why);
     Ok(())
@@ -176,7 +190,7 @@ fn add_version<T: Tables>(
 
 fn set_scope<T: Tables>(
     context: &mut Context<'_, T>,
-    name: &SecretName,
+    id: &SecretId,
     entry: &mut Entry,
     scope: &Scope,
     why: Option<&String>,
@@ -189,6 +203,10 @@ fn set_scope<T: Tables>(
     let is_too_large =
         scope.pipelines.len() + scope.branches.len() + scope.hosts.len() > SCOPE_NAMES_MAX;
     let mistakes = [
+        (
+            id.pipeline.as_ref().is_some_and(|own| scope.pipelines.iter().any(|one| one != own)),
+            "only a shared secret can be used by other pipelines",
+        ),
         (
             is_too_large,
             "the scope names too many pipelines, branches and hosts; divide them among several \
@@ -227,7 +245,7 @@ fn set_scope<T: Tables>(
         return Err(invalid("scope", *mistake));
     }
     if entry.scope != *scope {
-        event_of(context, name, entry, EventKind::SecretEdited)
+        event_of(context, id, entry, EventKind::SecretEdited)
             .moved(&entry.scope, scope)
             .why_given(why);
         entry.scope = scope.clone();
@@ -237,24 +255,24 @@ fn set_scope<T: Tables>(
 
 fn revoke<T: Tables>(
     context: &mut Context<'_, T>,
-    name: &SecretName,
+    id: &SecretId,
     number: u32,
     why: Option<&String>,
 ) -> Result<Secret, RuleError> {
-    let mut secret = existing(context.tables, name)?;
+    let mut secret = existing(context.tables, id)?;
     let found = (secret.entries.iter_mut()).find_map(|entry| {
         entry.versions.iter_mut().enumerate().find(|(_, version)| version.number == number)
     });
-    let (place, version) = found.ok_or_else(|| SecretRejection::NoVersion(name.clone(), number))?;
+    let (place, version) = found.ok_or_else(|| SecretRejection::NoVersion(id.clone(), number))?;
     if place == 0 {
-        return Err(SecretRejection::Current(name.clone(), number).into());
+        return Err(SecretRejection::Current(id.clone(), number).into());
     }
 
     if version.revoked_at.is_none() {
         version.revoked_at = Some(context.at);
-        context.tables.delete::<SealedValue>(&SealedValue::key_of(name, number))?;
+        context.tables.delete::<SealedValue>(&SealedValue::key_of(id, number))?;
         context
-            .event(Subject::Secret(name.clone()), EventKind::SecretVersionRevoked)
+            .event(Subject::Secret(id.clone()), EventKind::SecretVersionRevoked)
             .data(DataKey::Version, number)
             .why_given(why);
     }
@@ -263,11 +281,11 @@ fn revoke<T: Tables>(
 
 pub(super) fn remove<T: Tables>(
     context: &mut Context<'_, T>,
-    name: &SecretName,
+    id: &SecretId,
     only: Option<&EnvironmentName>,
     force: bool,
 ) -> Result<Secret, RuleError> {
-    let secret = existing(context.tables, name)?;
+    let secret = existing(context.tables, id)?;
     if only.is_some() && secret.entry(only).is_none() {
         return Err(invalid(
             "environment",
@@ -277,12 +295,13 @@ pub(super) fn remove<T: Tables>(
 
     let used = usages(context.tables, &secret)?
         .into_iter()
+        .filter(|usage| usage.version.is_some())
         .find(|usage| only.is_none_or(|only| gets_value_of(&secret, usage, only)));
     if let Some(usage) = used
         && !force
     {
         return Err(SecretRejection::InUse {
-            name: name.clone(),
+            name: id.clone(),
             pipeline: usage.release.pipeline,
             environment: usage.environment,
         }
@@ -295,20 +314,20 @@ pub(super) fn remove<T: Tables>(
         .partition(|entry| only.is_none() || entry.environment.as_ref() == only);
     for entry in &removed {
         for version in entry.usable() {
-            context.tables.delete::<SealedValue>(&SealedValue::key_of(name, version.number))?;
+            context.tables.delete::<SealedValue>(&SealedValue::key_of(id, version.number))?;
         }
-        event_of(context, name, entry, EventKind::SecretRemoved).data(DataKey::Forced, force);
+        event_of(context, id, entry, EventKind::SecretRemoved).data(DataKey::Forced, force);
     }
     Ok(Secret { entries, ..secret })
 }
 
 fn event_of<'c, T: Tables>(
     context: &'c mut Context<'_, T>,
-    name: &SecretName,
+    id: &SecretId,
     entry: &Entry,
     kind: EventKind,
 ) -> &'c mut Draft {
-    let event = context.event(Subject::Secret(name.clone()), kind);
+    let event = context.event(Subject::Secret(id.clone()), kind);
     match &entry.environment {
         Some(environment) => event.data(DataKey::Environment, environment),
         None => event,

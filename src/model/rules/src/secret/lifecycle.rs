@@ -1,15 +1,17 @@
 //! Keeps secrets attached to their intended pipelines and environments when those are renamed,
-//! removed or changed. The functions that search for affected secrets read every secret.
+//! removed or changed. The functions for environments read every secret.
 
 use swell_records::{
-    rejection::RuleError,
+    rejection::{Rejection, RuleError},
     release::release_key,
-    secret::{ReleaseSecrets, Secret, SecretRejection},
-    tables::{ReadTables, Scan, Tables, TablesError},
+    secret::{Entry, ReleaseSecrets, SealedValue, Secret, SecretRejection},
+    tables::{ReadTables, Record as _, Scan, Tables, TablesError},
 };
 use swell_values::{
     ids::{EnvironmentName, PipelineName, ReleaseId},
     principal::Role,
+    secret::SecretId,
+    subject::Subject,
 };
 
 use super::apply::remove;
@@ -17,10 +19,11 @@ use crate::context::Context;
 
 fn select<T: ReadTables>(
     tables: &T,
+    scan: Scan,
     is_wanted: impl Fn(&Secret) -> bool,
 ) -> Result<Vec<Secret>, TablesError> {
     let mut found = Vec::new();
-    tables.for_each(Scan::all(), |secret: Secret| {
+    tables.for_each(scan, |secret: Secret| {
         if is_wanted(&secret) {
             found.push(secret);
         }
@@ -28,44 +31,116 @@ fn select<T: ReadTables>(
     Ok(found)
 }
 
-fn of_pipeline<T: ReadTables>(
+/// The pipeline's own secrets, including removed ones.
+fn owned_by<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
 ) -> Result<Vec<Secret>, TablesError> {
-    select(tables, |secret| {
+    select(tables, Scan::prefix(Secret::prefix(pipeline)), |_| true)
+}
+
+/// The pipeline's own secrets that have a value.
+pub(crate) fn of_pipeline<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Vec<Secret>, TablesError> {
+    select(tables, Scan::prefix(Secret::prefix(pipeline)), |secret| !secret.entries.is_empty())
+}
+
+fn shared_with<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Vec<Secret>, TablesError> {
+    select(tables, Secret::shared(), |secret| {
         secret.entries.iter().any(|entry| entry.scope.pipelines.contains(pipeline))
     })
 }
 
-/// Checks that only an administrator sets the source of a pipeline that has secrets.
+/// Checks that only an administrator sets the source of a pipeline that gets shared secrets.
 pub(crate) fn check_new_source<T: Tables>(
     context: &Context<'_, T>,
     pipeline: &PipelineName,
 ) -> Result<(), RuleError> {
-    match of_pipeline(&*context.tables, pipeline)?.pop() {
+    check_none(context, shared_with(&*context.tables, pipeline)?)
+}
+
+/// Checks that only an administrator takes a name for which secrets were set in advance.
+pub(crate) fn check_new_name<T: Tables>(
+    context: &Context<'_, T>,
+    pipeline: &PipelineName,
+) -> Result<(), RuleError> {
+    check_new_source(context, pipeline)?;
+    check_none(context, of_pipeline(&*context.tables, pipeline)?)
+}
+
+fn check_none<T: Tables>(
+    context: &Context<'_, T>,
+    mut secrets: Vec<Secret>,
+) -> Result<(), RuleError> {
+    match secrets.pop() {
         Some(secret) if context.principal.role != Role::Admin => {
-            Err(SecretRejection::Source(secret.name).into())
+            Err(SecretRejection::Source(secret.id).into())
         }
         _ => Ok(()),
     }
 }
 
-/// Removes a pipeline's name from all scopes when the pipeline is removed or renamed, because any
-/// developer could reuse the name. The `successor`, if there is one, takes its place.
+/// Leaves no secret to the name of a pipeline that is removed or renamed, because the name can be
+/// used again. The `successor` gets them all. Without one, the pipeline's own are destroyed.
 pub(crate) fn replace_pipeline<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
     successor: Option<&PipelineName>,
-) -> Result<(), TablesError> {
-    for mut secret in of_pipeline(context.tables, pipeline)? {
-        for entry in &mut secret.entries {
-            if entry.scope.pipelines.remove(pipeline) {
-                entry.scope.pipelines.extend(successor.cloned());
-            }
-        }
+) -> Result<(), RuleError> {
+    if let Some(successor) = successor {
+        check_new_name(context, successor)?;
+    }
+    for mut secret in shared_with(context.tables, pipeline)? {
+        replace_in_scopes(&mut secret, pipeline, successor);
         context.tables.put(&Secret { revision: context.index, ..secret })?;
     }
+
+    for mut secret in owned_by(context.tables, pipeline)? {
+        let former = secret.key();
+        if let Some(successor) = successor {
+            replace_in_scopes(&mut secret, pipeline, Some(successor));
+            move_to(context, secret, successor)?;
+        } else if !secret.entries.is_empty() {
+            remove(context, &secret.id, None, true)?;
+        }
+        context.tables.delete::<Secret>(&former)?;
+    }
     Ok(())
+}
+
+fn replace_in_scopes(secret: &mut Secret, from: &PipelineName, to: Option<&PipelineName>) {
+    for entry in &mut secret.entries {
+        if entry.scope.pipelines.remove(from) {
+            entry.scope.pipelines.extend(to.cloned());
+        }
+    }
+}
+
+/// Stores a secret under another pipeline, and moves its values there.
+fn move_to<T: Tables>(
+    context: &mut Context<'_, T>,
+    secret: Secret,
+    to: &PipelineName,
+) -> Result<(), RuleError> {
+    let id = SecretId { name: secret.id.name.clone(), pipeline: Some(to.clone()) };
+    let namesake: Option<Secret> = context.tables.get(&Secret::key_of(&id))?;
+    if namesake.is_some_and(|namesake| !namesake.entries.is_empty()) {
+        return Err(Rejection::Exists(Subject::Secret(id)).into());
+    }
+
+    for version in secret.entries.iter().flat_map(Entry::usable) {
+        let former = SealedValue::key_of(&secret.id, version.number);
+        if let Some(sealed) = context.tables.get::<SealedValue>(&former)? {
+            context.tables.delete::<SealedValue>(&former)?;
+            context.tables.put(&SealedValue { id: id.clone(), ..sealed })?;
+        }
+    }
+    Ok(context.tables.put(&Secret { id, revision: context.index, ..secret })?)
 }
 
 /// The secrets that have a value of their own for `environment`.
@@ -73,7 +148,7 @@ pub(crate) fn of_environment<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,
 ) -> Result<Vec<Secret>, TablesError> {
-    select(tables, |secret| secret.entry(Some(environment)).is_some())
+    select(tables, Scan::all(), |secret| secret.entry(Some(environment)).is_some())
 }
 
 /// Deletes the values of an environment that is removed. Also called before a name is taken,
@@ -83,7 +158,7 @@ pub(crate) fn remove_values_of<T: Tables>(
     environment: &EnvironmentName,
 ) -> Result<(), RuleError> {
     for secret in of_environment(context.tables, environment)? {
-        let secret = remove(context, &secret.name, Some(environment), false)?;
+        let secret = remove(context, &secret.id, Some(environment), false)?;
         context.tables.put(&Secret { revision: context.index, ..secret })?;
     }
     Ok(())
@@ -114,6 +189,14 @@ pub(crate) fn copy_release<T: Tables>(
     from: &ReleaseId,
     to: &ReleaseId,
 ) -> Result<(), TablesError> {
-    let Some(record) = tables.get::<ReleaseSecrets>(&release_key(from))? else { return Ok(()) };
+    let Some(mut record) = tables.get::<ReleaseSecrets>(&release_key(from))? else { return Ok(()) };
+    for pins in record.pins.values_mut() {
+        for (mut id, version) in std::mem::take(pins) {
+            if id.pipeline.is_some() {
+                id.pipeline = Some(to.pipeline.clone());
+            }
+            pins.insert(id, version);
+        }
+    }
     tables.put(&ReleaseSecrets { release: to.clone(), ..record })
 }

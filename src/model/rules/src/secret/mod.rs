@@ -4,6 +4,7 @@
 pub mod access;
 pub(crate) mod apply;
 pub(crate) mod lifecycle;
+pub(crate) mod lookup;
 pub(crate) mod pins;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

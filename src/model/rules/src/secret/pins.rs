@@ -80,9 +80,9 @@ pub(crate) fn pin<T: Tables>(
         return Ok(());
     };
     context.tables.put(&record)?;
-    for Granted { name, version } in granted {
+    for Granted { id, version } in granted {
         let event = context
-            .event(Subject::Secret(name), EventKind::SecretGranted)
+            .event(Subject::Secret(id), EventKind::SecretGranted)
             .data(DataKey::Version, version.number);
         event
             .data(DataKey::Release, &release.id)

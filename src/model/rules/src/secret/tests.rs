@@ -42,7 +42,7 @@ fn shop() -> Scope {
 fn set(environment: Option<&str>, scope: Scope) -> SecretAction {
     let version = Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true });
     SecretAction::Set {
-        name: name("db"),
+        id: name("db"),
         environment: environment.map(name),
         version,
         scope: Some(Box::new(scope)),
@@ -51,7 +51,7 @@ fn set(environment: Option<&str>, scope: Scope) -> SecretAction {
 }
 
 fn revoke(version: u32) -> SecretAction {
-    SecretAction::Revoke { name: name("db"), version, why: None }
+    SecretAction::Revoke { id: name("db"), version, why: None }
 }
 
 fn reconfigure(release: &ReleaseId, file: PipelineFile) -> RolloutAction {
@@ -187,9 +187,7 @@ fn administrator_gets_the_version_asked_for_unless_it_is_revoked() {
     (0..3).for_each(|_| drop(world.ok(set(None, shop()))));
     world.ok(revoke(1));
     let reveal = |number| {
-        for_administrator(&world.tables, &name("db"), None, number)
-            .ok()
-            .map(|one| one.version.number)
+        for_owner(&world.tables, &name("db"), None, number).ok().map(|one| one.version.number)
     };
     assert_eq!([None, Some(1), Some(2), Some(4)].map(reveal), [Some(3), None, Some(2), None]);
 }
@@ -239,7 +237,7 @@ fn service_gets_a_value_that_is_not_text_only_as_a_file() {
         let version = Some(NewVersion { content: Content::Sealed(vec![0]), is_text: false });
         let scope = Some(Box::new(shop()));
         world.ok(SecretAction::Set {
-            name: name("db"),
+            id: name("db"),
             environment: None,
             version,
             scope,
@@ -274,7 +272,7 @@ fn rollout_that_waits_counts_as_a_use_of_the_version_that_it_pins() {
         Usage { environment: name("production"), release, version: 1, is_outdated: true };
     assert_eq!(usages(&world.tables, &world.get(key("db"))).unwrap(), [outdated]);
     assert_eq!(
-        world.refused(SecretAction::Remove { name: name("db"), environment: None, force: false }),
+        world.refused(SecretAction::Remove { id: name("db"), environment: None, force: false }),
         "in_use"
     );
 }
@@ -390,7 +388,7 @@ fn versions_are_bounded_but_one_that_runs_stays_and_no_number_returns() {
         "in_use"
     );
 
-    let remove = |force| SecretAction::Remove { name: name("db"), environment: None, force };
+    let remove = |force| SecretAction::Remove { id: name("db"), environment: None, force };
     assert_eq!(world.refused(remove(false)), "in_use");
     world.ok(remove(true));
     assert_eq!((sealed(&world), world.refused(remove(true))), (0, "not_found"));
@@ -414,7 +412,7 @@ fn new_value_of_an_environment_takes_over_only_the_services_of_the_general_scope
 
     let version = Some(NewVersion { content: Content::Sealed(vec![2]), is_text: true });
     world.ok(SecretAction::Set {
-        name: name("db"),
+        id: name("db"),
         environment: Some(name("production")),
         version,
         scope: None,
@@ -430,7 +428,7 @@ fn value_of_an_environment_is_removed_alone_and_only_by_force_while_it_runs_ther
     world.ok(set(Some("production"), shop()));
     let release = world.deployed(1, &file);
     let remove = |force| SecretAction::Remove {
-        name: name("db"),
+        id: name("db"),
         environment: Some(name("production")),
         force,
     };
@@ -505,7 +503,7 @@ fn value_of_an_environment_is_in_use_only_where_a_release_gets_it() {
     let release = world.deployed(1, &file);
     world.ok(set(Some("production"), shop()));
     let remove = || SecretAction::Remove {
-        name: name("db"),
+        id: name("db"),
         environment: Some(name("production")),
         force: false,
     };

@@ -10,12 +10,12 @@ use swell_records::{
     secret::ReleaseSecrets,
     tables::ReadTables,
 };
-use swell_values::ids::{EnvironmentName, SecretName};
+use swell_values::{ids::EnvironmentName, secret::SecretId};
 
 use super::access::{Granted, assigned_releases, for_release, named_by};
 
 /// A version number for each secret.
-pub(crate) type Pins = BTreeMap<SecretName, u32>;
+pub(crate) type Pins = BTreeMap<SecretId, u32>;
 
 /// Decides the versions for a rollout of `release`, or fails with a list of all secrets that the
 /// release would lack. None if the release needs no secret.
@@ -50,7 +50,7 @@ pub(crate) fn decide<T: ReadTables>(
     }
 
     let granted = for_release(tables, release, environment, &record)?;
-    let pins = granted.iter().map(|one| (one.name.clone(), one.version.number)).collect();
+    let pins = granted.iter().map(|one| (one.id.clone(), one.version.number)).collect();
     if !has_run || !record.pins.contains_key(environment) {
         record.pins.insert(environment.clone(), pins);
     }

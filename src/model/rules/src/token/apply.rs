@@ -59,6 +59,9 @@ pub(crate) fn apply<T: Tables>(
         }
         TokenAction::Renew { token, lifetime, why } => {
             let before = unrevoked(context, *token)?;
+            if before.is_sign_in() {
+                return Err(invalid("token", "only the identity provider renews a sign-in"));
+            }
             if before.is_of_former_authority(context.tables)? {
                 return Err(IdentityRejection::FormerAuthority(*token).into());
             }
@@ -98,26 +101,8 @@ pub(crate) fn create<T: Tables>(
     lifetime: Millis,
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
-    let token = Token {
-        hash,
-        credential,
-        grant: grant.clone(),
-        created_by: context.principal.clone(),
-        created_at: context.wall,
-        lifetime: checked_lifetime(lifetime)?,
-        expires_at: context.wall.plus(lifetime),
-        expires_at_uptime: Millis(context.cluster.clock.uptime.0 + lifetime.0),
-        is_revoked: false,
-    };
-
+    let token = insert(context, hash, grant, credential, lifetime)?;
     let subject = Subject::Token(token.id());
-    if context.tables.get::<Token>(&token.key())?.is_some() {
-        return Err(Rejection::Exists(subject).into());
-    }
-
-    forget_ended(context, token.by_expiry().group)?;
-    context.tables.put(&token.by_name())?;
-    put(context, &token)?;
     let event = event(context, &token, EventKind::TokenCreated).why_given(why);
     if let Credential::Join { terms, .. } = &token.credential {
         event.data(DataKey::Terms, terms);
@@ -136,6 +121,38 @@ pub(crate) fn create<T: Tables>(
     Ok(subject)
 }
 
+/// Adds a token without an event.
+pub(crate) fn insert<T: Tables>(
+    context: &mut Context<'_, T>,
+    hash: Digest,
+    grant: &Grant,
+    credential: Credential,
+    lifetime: Millis,
+) -> Result<Token, RuleError> {
+    let token = Token {
+        hash,
+        credential,
+        grant: grant.clone(),
+        created_by: context.principal.clone(),
+        created_at: context.wall,
+        lifetime: checked_lifetime(lifetime)?,
+        expires_at: context.wall.plus(lifetime),
+        expires_at_uptime: Millis(context.cluster.clock.uptime.0 + lifetime.0),
+        is_revoked: false,
+        ended_sessions: Default::default(),
+    };
+
+    let subject = Subject::Token(token.id());
+    if context.tables.get::<Token>(&token.key())?.is_some() {
+        return Err(Rejection::Exists(subject).into());
+    }
+
+    forget_ended(context, token.by_expiry().group)?;
+    context.tables.put(&token.by_name())?;
+    put(context, &token)?;
+    Ok(token)
+}
+
 /// Revokes a token and emits `token.revoked`, unless the token is already revoked.
 pub(crate) fn revoke<T: Tables>(
     context: &mut Context<'_, T>,
@@ -143,10 +160,7 @@ pub(crate) fn revoke<T: Tables>(
     why: Option<&String>,
 ) -> Result<(), RuleError> {
     if !before.is_revoked {
-        context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
-        let revoked =
-            Token { is_revoked: true, expires_at: before.expires_at.min(context.wall), ..before };
-        put(context, &revoked)?;
+        let revoked = mark_revoked(context, before)?;
         event(context, &revoked, EventKind::TokenRevoked).why_given(why);
 
         if revoked.grant.role == Role::Gateway && !has_credential(context, &revoked.grant)? {
@@ -154,6 +168,18 @@ pub(crate) fn revoke<T: Tables>(
         }
     }
     Ok(())
+}
+
+/// Revokes a token without an event.
+pub(crate) fn mark_revoked<T: Tables>(
+    context: &mut Context<'_, T>,
+    before: Token,
+) -> Result<Token, RuleError> {
+    context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
+    let revoked =
+        Token { is_revoked: true, expires_at: before.expires_at.min(context.wall), ..before };
+    put(context, &revoked)?;
+    Ok(revoked)
 }
 
 /// Whether the holder of `grant` still has a secret or a key with which it can keep a session.
@@ -234,11 +260,16 @@ fn forget_ended<T: Tables>(
             break;
         }
         let token = existing(context, listed.token)?;
-        context.tables.delete::<Token>(&token.key())?;
-        context.tables.delete::<TokenByName>(&token.by_name().key())?;
-        context.tables.delete::<TokenByExpiry>(&listed.key())?;
+        forget(context.tables, &token)?;
     }
     Ok(())
+}
+
+/// Deletes a token from state.
+pub(crate) fn forget<T: Tables>(tables: &mut T, token: &Token) -> Result<(), RuleError> {
+    tables.delete::<Token>(&token.key())?;
+    tables.delete::<TokenByName>(&token.by_name().key())?;
+    Ok(tables.delete::<TokenByExpiry>(&token.by_expiry().key())?)
 }
 
 fn checked_lifetime(lifetime: Millis) -> Result<Millis, RuleError> {

@@ -4,6 +4,7 @@
 pub mod admission;
 pub(crate) mod apply;
 mod downloads;
+pub mod holder;
 pub mod proof;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

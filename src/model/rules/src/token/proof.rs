@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use super::holder::limit_to_holder;
 use swell_records::{
     cluster::Cluster,
     tables::{ReadTables, TablesError},
@@ -56,13 +57,15 @@ impl Proof {
         // A public key is not secret, so it must not be accepted in place of a token's secret.
         let is_same_kind =
             |token: &Token| matches!(self, Self::Key(_)) == (token.credential == Credential::Key);
-        let Some(token) = Token::find(tables, &hash)?.filter(is_same_kind) else {
+        let Some(mut token) = Token::find(tables, &hash)?.filter(is_same_kind) else {
             return Ok(Finding::Unknown);
         };
+        let has_access = limit_to_holder(tables, &mut token, now)?;
         let is_remote = matches!(self, Self::Secret(_, address) if !address.is_loopback());
 
         let denial = match (&token.credential, usage) {
             _ if token.is_revoked && is_enforced(Check::Revocation) => Some(Denial::TokenRevoked),
+            _ if !has_access => Some(Denial::AccessEnded),
             (Credential::Join { .. }, Usage::Join) | (Credential::Key, Usage::Renewal) => None,
             (Credential::Key, Usage::Other) if !is_enforced(Check::KeyUptime) => token.denial(now),
             (Credential::Key, Usage::Other) => token
@@ -71,7 +74,7 @@ impl Proof {
             (Credential::Secret, Usage::Other) if is_remote && !token.grant.role.is_person() => {
                 Some(Denial::CertificateNeeded)
             }
-            (Credential::Secret, Usage::Other) => token.denial(now),
+            (Credential::Secret | Credential::SignIn { .. }, Usage::Other) => token.denial(now),
             _ => Some(Denial::Forbidden),
         };
 

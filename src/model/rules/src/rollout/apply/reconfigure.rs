@@ -14,6 +14,7 @@ use swell_records::{
 use swell_values::{
     ids::{EnvironmentName, PipelineName, ReleaseId, SecretName},
     principal::Principal,
+    secret::SecretId,
     subject::Subject,
 };
 
@@ -26,11 +27,7 @@ use crate::{
     context::Context,
     image::pin::pin,
     release::uses,
-    secret::{
-        access::{current_version, existing},
-        pins,
-        versions::Pins,
-    },
+    secret::{lookup::Candidates, pins, versions::Pins},
 };
 
 /// Creates a copy of the release `stable` with the settings of `file`, and a rollout for the copy.
@@ -72,7 +69,11 @@ pub(crate) fn rotate<T: Tables>(
     secret: &SecretName,
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
-    existing(context.tables, secret)?;
+    if Candidates::load(context.tables, Some(pipeline), secret.as_str())?.is_empty() {
+        let id = SecretId { name: secret.clone(), pipeline: Some(pipeline.clone()) };
+        return Err(Rejection::NotFound(Subject::Secret(id)).into());
+    }
+
     let mut deployment = context.deployment(environment, pipeline)?;
     if !deployment.is_in_use() && deployment.next.is_none() {
         let environment = environment.clone();
@@ -107,7 +108,7 @@ fn renew_waiting_deploy<T: Tables>(
     let release = context.release(&waiting.release)?;
 
     let mut kept = pins::pinned(context, &release.id, &deployment.environment)?;
-    kept.remove(secret);
+    kept.retain(|id, _| id.name != *secret);
     pins::pin(context, &release, &waiting, deployment, kept)
 }
 
@@ -150,10 +151,13 @@ fn roll_out_rotation<T: Tables>(
 
     let mut kept = pins::pinned(context, stable, environment)?;
     let mut is_outdated = false;
-    for secret in &rotation.secrets {
-        let current = current_version(context.tables, secret, environment)?;
-        is_outdated |= kept.remove(secret).is_some_and(|pinned| Some(pinned) != current);
+    for (id, pinned) in kept.iter().filter(|(id, _)| rotation.secrets.contains(&id.name)) {
+        let candidates =
+            Candidates::load(context.tables, Some(&stable.pipeline), id.name.as_str())?;
+        let current = candidates.current(Some(environment));
+        is_outdated |= !current.is_some_and(|current| current.is(Some((id, *pinned))));
     }
+    kept.retain(|id, _| !rotation.secrets.contains(&id.name));
     if !is_outdated {
         return Ok(unchanged);
     }

@@ -1,0 +1,45 @@
+//! Reasons why a sign-in is refused although the provider agreed.
+
+use serde::{Deserialize, Serialize};
+
+/// Reason for which a sign-in is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SignInRejection {
+    #[error("the sign-in has ended or was replaced")]
+    Outdated,
+    #[error("`{0}` is not a name of 1 to 64 of `A-Z a-z 0-9 . _ @ + -`")]
+    BadName(String),
+    #[error("the identity provider has not verified the address {0}")]
+    Unverified(String),
+    #[error("the name {0} belongs to another account")]
+    NameOfAccount(String),
+    #[error("the name {0} belongs to the holder of a token")]
+    NameOfToken(String),
+    #[error("you are in no group that may sign in")]
+    NoAllowedGroup,
+    #[error("you are signed in with a token, and not through the identity provider")]
+    NotSignIn,
+}
+
+impl SignInRejection {
+    /// A hint on how to resolve the rejection.
+    pub fn hint(&self) -> String {
+        match self {
+            Self::Outdated => "sign in again".into(),
+            Self::BadName(_) => {
+                "an administrator chooses another claim with `swell sso set --name-claim CLAIM`"
+                    .into()
+            }
+            Self::Unverified(_) => "verify it at the provider, and sign in again".into(),
+            Self::NameOfAccount(name) => {
+                format!("an administrator frees the name with `swell person rm {name}`")
+            }
+            Self::NameOfToken(name) => {
+                format!("an administrator frees the name with `swell token revoke {name} --all`")
+            }
+            Self::NoAllowedGroup => "ask an administrator which group you need".into(),
+            Self::NotSignIn => "sign out, and then use single sign-on".into(),
+        }
+    }
+}
