@@ -316,6 +316,7 @@ impl Place {
                 concurrency: 4,
                 supersede: false,
                 retention: Retention::default(),
+                team: None,
             })
             .unwrap();
 

@@ -38,7 +38,11 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
         ok(ClusterAction::BeginEpoch { epoch: Epoch(2), server: 1 })
     }),
     ("create a repository", Growth::None, |_| {
-        ok(RepositoryAction::Create { name: "site".parse()?, default_branch: "main".into() })
+        ok(RepositoryAction::Create {
+            name: "site".parse()?,
+            default_branch: "main".into(),
+            team: None,
+        })
     }),
     ("push", Growth::None, |_| {
         let updates = vec![RefUpdate {

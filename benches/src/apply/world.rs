@@ -272,6 +272,7 @@ pub fn create_pipeline(name: &str) -> Result<PipelineAction> {
         concurrency: 1,
         supersede: true,
         retention: Retention::default(),
+        team: None,
     })
 }
 

@@ -236,6 +236,7 @@ impl Maker {
                 RepositoryAction::Create {
                     name: name.as_str().parse()?,
                     default_branch: "main".into(),
+                    team: None,
                 }
                 .into(),
             );
@@ -246,6 +247,7 @@ impl Maker {
                 concurrency: 4,
                 supersede: false,
                 retention: Retention { history, ..Retention::default() },
+                team: None,
             };
             actions.push(create.into());
         }

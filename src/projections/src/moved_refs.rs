@@ -125,7 +125,11 @@ mod tests {
     #[test]
     fn moves_are_known_since_the_start_and_until_there_are_too_many() {
         let mut world = World::new();
-        world.ok(RepositoryAction::Create { name: name("old"), default_branch: "main".into() });
+        world.ok(RepositoryAction::Create {
+            name: name("old"),
+            default_branch: "main".into(),
+            team: None,
+        });
         let mut moved = MovedRefs::from_tables(&world.tables).unwrap();
         let started = world.index;
         let mut apply = |moved: &mut MovedRefs, action: RepositoryAction| {
@@ -152,7 +156,11 @@ mod tests {
 
         apply(
             &mut moved,
-            RepositoryAction::Create { name: name("new"), default_branch: "main".into() },
+            RepositoryAction::Create {
+                name: name("new"),
+                default_branch: "main".into(),
+                team: None,
+            },
         );
         for repository in ["old", "new"] {
             let first = apply(&mut moved, push(repository, 0..2, true));

@@ -79,7 +79,11 @@ struct History {
 impl History {
     fn new(seed: u64) -> Self {
         let (mut world, file) = World::with_sparse_fleet(6, [6, 2, 1][seed as usize % 3], FILE);
-        world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
+        world.ok(RepositoryAction::Create {
+            name: name("code"),
+            default_branch: "main".into(),
+            team: None,
+        });
         Self { world, random: Random(seed), file, releases: Vec::new(), commits: 0 }
     }
 

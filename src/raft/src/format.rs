@@ -227,6 +227,7 @@ mod tests {
             action: RepositoryAction::Create {
                 name: "site".parse().unwrap(),
                 default_branch: "main".into(),
+                team: None,
             }
             .into(),
             principal: Principal::new(Role::Developer, "ada"),

@@ -137,6 +137,7 @@ mod tests {
             concurrency: 1,
             supersede: false,
             retention: Retention { age: Millis(0), ..Retention::default() },
+            team: None,
         };
 
         apply(&node, create.into()).await;

@@ -266,6 +266,7 @@ mod tests {
             concurrency: 1,
             supersede: true,
             retention: Retention { age: Millis(0), ..Retention::default() },
+            team: None,
         }
     }
 
@@ -336,6 +337,7 @@ mod tests {
             RepositoryAction::Create {
                 name: "shop".parse().unwrap(),
                 default_branch: "main".into(),
+                team: None,
             },
         )
         .await;

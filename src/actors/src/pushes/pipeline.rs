@@ -237,13 +237,18 @@ mod tests {
             concurrency: 1,
             supersede: true,
             retention: Retention::default(),
+            team: None,
         }
     }
 
     /// A world with the pipeline `shop` of the repository `code`.
     fn world() -> World {
         let mut world = World::new();
-        world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
+        world.ok(RepositoryAction::Create {
+            name: name("code"),
+            default_branch: "main".into(),
+            team: None,
+        });
         world.ok(create_pipeline());
         world
     }

@@ -115,7 +115,11 @@ mod tests {
         context
             .propose(
                 ACTOR,
-                RepositoryAction::Create { name: name("code"), default_branch: "main".into() },
+                RepositoryAction::Create {
+                    name: name("code"),
+                    default_branch: "main".into(),
+                    team: None,
+                },
             )
             .await
             .unwrap();
@@ -143,6 +147,7 @@ mod tests {
             concurrency: 1,
             supersede: false,
             retention,
+            team: None,
         };
         context.propose(ACTOR, create).await.unwrap();
         let pipeline: Pipeline = context.node.view().get(&key("shop")).unwrap().unwrap();

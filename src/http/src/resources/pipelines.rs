@@ -113,6 +113,7 @@ pub async fn create(
         concurrency,
         supersede,
         retention,
+        team: None,
     };
 
     let outcome = app.propose(caller, guards, action).await?;

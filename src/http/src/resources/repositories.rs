@@ -125,7 +125,11 @@ pub async fn create(
 ) -> Result<Answer<RepositoryView>, Problem> {
     let CreateRepository { name, default_branch } = wanted;
     let outcome = app
-        .propose(caller, guards, RepositoryAction::Create { name: name.clone(), default_branch })
+        .propose(
+            caller,
+            guards,
+            RepositoryAction::Create { name: name.clone(), default_branch, team: None },
+        )
         .await?;
     let location = format!("/v1/repositories/{name}");
     Ok(shown(&app, name).await?.after(&outcome).created(location))

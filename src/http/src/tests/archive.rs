@@ -36,6 +36,7 @@ async fn canceled(server: &Server, name: &str, count: u8) -> Vec<BuildId> {
         concurrency: 1,
         supersede: false,
         retention: Retention { history: Millis(0), ..Retention::default() },
+        team: None,
     };
 
     server.apply(create).await;

@@ -60,6 +60,7 @@ permissions! {
     RollBackFurther, "roll-back-further", "roll back to an older release";
     DeployFirst, "deploy-first", "deploy a pipeline for the first time";
     Resume, "resume", "resume a rollout that someone else paused";
+    StopRollback, "stop-rollback", "pause or abort someone else's rollback";
     SkipGate, "skip-gate", "skip a bake or a gate";
     LiftHold, "lift-hold", "lift a hold";
     LiftQuarantine, "lift-quarantine", "lift a quarantine";
@@ -133,6 +134,9 @@ impl fmt::Display for Forbidden {
             (Lack::Administrator, _) if self.permission == Permission::ChangeSource => write!(
                 f,
                 "a protected environment relies on {subject}, so only an administrator may {what}"
+            ),
+            (Lack::Administrator, _) if self.permission == Permission::ManageImages => f.write_str(
+                "only an administrator may manage an image whose name does not begin with `TEAM/`",
             ),
             (Lack::Administrator, _) => f.write_str("only an administrator may do this"),
             (Lack::Person, _) => write!(f, "only a person may {what}"),

@@ -1,13 +1,14 @@
 //! The rules of Groundswell: they apply commands, and decide what the cluster does next. Only
 //! servers run them. They are pure, and time and ids arrive inside commands.
 //!
-//! `apply` is the entry point for commands. It hands each command to the module of its subject,
-//! with a `context`. In such a module, `apply` changes state, and `decide` returns the next
-//! command.
+//! `apply` is the entry point for commands. It asks `authorization`, and hands each command to the
+//! module of its subject, with a `context`. In such a module, `apply` changes state, and `decide`
+//! returns the next command.
 //!
 //! The modules do not import each other in a circle. What several subjects need has a module of its
 //! own below them:
-//! - `access`, `policy`: who may act in a protected environment, and what may enter it
+//! - `access`, `policy`: who may do what, and what may enter a protected environment
+//! - `ownership`: what a team owns and may use
 //! - `assignment`: what each target should run
 //! - `branches`, `push`: the refs of a pipeline, and which pushes are built
 //! - `detachment`: the deployments that a restored cluster leaves alone
@@ -18,6 +19,7 @@ pub mod access;
 pub mod apply;
 pub mod archive;
 pub mod assignment;
+pub mod authorization;
 mod branches;
 pub mod build;
 pub mod certificate;
@@ -38,6 +40,7 @@ pub mod instances;
 mod labels;
 pub mod lifecycle;
 pub mod notification;
+pub mod ownership;
 mod person;
 pub mod pipeline;
 pub mod placement;
@@ -53,6 +56,7 @@ pub mod routing;
 pub mod secret;
 pub mod server;
 pub mod task;
+pub mod team;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

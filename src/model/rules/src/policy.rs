@@ -19,7 +19,11 @@ use swell_values::{
     units::{Millis, Timestamp},
 };
 
-use crate::{access::check_operator, health::DeploymentHealth};
+use crate::{
+    access::{Permission, Resource, Rights},
+    health::DeploymentHealth,
+    ownership,
+};
 
 /// Rejects a release that could never enter `environment`, even after waiting or with approvals.
 /// Returns the requirements that a new rollout already meets.
@@ -40,6 +44,8 @@ pub fn check_entry<T: ReadTables>(
     if purpose == Purpose::Rollback {
         return Ok(Clearance::default());
     }
+
+    ownership::check_environment(tables, &id.pipeline, name)?;
 
     let deployments = deployments_of(tables, &id.pipeline)?;
     let here = deployments.iter().find(|deployment| deployment.environment == *name);
@@ -115,7 +121,7 @@ pub fn check_request<T: ReadTables>(
         return Ok(clearance);
     }
 
-    // Any developer can create a pipeline, and then controls the contents of its branches. An
+    // Whoever creates a pipeline controls the contents of its branches. An
     // operator or an approver must therefore admit its first deploy.
     let here: Option<Deployment> =
         tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
@@ -123,7 +129,8 @@ pub fn check_request<T: ReadTables>(
         && protection.approvals == 0
         && here.is_none_or(|here| here.stable.is_none())
     {
-        check_operator(environment, by, "deploy a pipeline for the first time")?;
+        let deployment = Resource::deployment(&environment.name, &release.id.pipeline);
+        Rights::load(tables, by)?.check(tables, Permission::DeployFirst, &deployment)?;
     }
     if clearance.promotion.is_none()
         && promotion_left(tables, environment, release, now)? == Some(Millis(0))
@@ -215,7 +222,7 @@ pub fn check_approver(
         return Err(ProtectionRejection::OwnRelease { name, rollout: id });
     }
 
-    if !by.role.is_person() || !by.role.allows(Role::Developer) || !is_approver(protection, &name) {
+    if !is_approver(protection, &name) {
         let approvers =
             protection.approvers.difference(&rollout.clearance.authors.names).cloned().collect();
         return Err(ProtectionRejection::NotApprover {

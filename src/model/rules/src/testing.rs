@@ -111,6 +111,7 @@ impl World {
             concurrency: 1,
             supersede: true,
             retention: Retention::default(),
+            team: None,
         });
 
         world.ok(EnvironmentAction::Create {
@@ -152,11 +153,18 @@ impl World {
         }
     }
 
+    /// A command by the developer Ada. She acts as an administrator for what is no developer's or
+    /// operator's business, so tests of permissions name their principal with `by`.
     pub fn command(&mut self, action: impl Into<Action>) -> Command {
         self.now.0 += 1000;
-        let principal = Principal::new(Role::Developer, "ada");
+        let action = action.into();
+        let mut principal = Principal::new(Role::Developer, "ada");
+        let checked = crate::authorization::check(&self.tables, &principal, &action);
+        if matches!(checked, Err(RuleError::Rejected(why)) if why.code() == "forbidden") {
+            principal.role = Role::Admin;
+        }
         Command {
-            action: action.into(),
+            action,
             principal,
             at: Timestamp(self.now.0.saturating_add_signed(self.wall_offset)),
             monotonic: MonotonicTime { run: 1, elapsed: Millis(self.now.0) },

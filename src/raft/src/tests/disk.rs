@@ -104,7 +104,8 @@ fn fill(path: &Path, mebibytes_left: u64) {
 fn large() -> Proposal {
     let default_branch =
         (0..6250_u32).map(|number| Digest::of(&number.to_le_bytes()).hex()).collect();
-    let action = RepositoryAction::Create { name: "kept-0".parse().unwrap(), default_branch };
+    let action =
+        RepositoryAction::Create { name: "kept-0".parse().unwrap(), default_branch, team: None };
     Proposal::new(action, Principal::new(Role::Developer, "ada"))
 }
 

@@ -58,8 +58,11 @@ async fn refused(dir: &Path) -> Error {
 }
 
 fn create(name: &str) -> Proposal {
-    let action =
-        RepositoryAction::Create { name: name.parse().unwrap(), default_branch: "main".into() };
+    let action = RepositoryAction::Create {
+        name: name.parse().unwrap(),
+        default_branch: "main".into(),
+        team: None,
+    };
     Proposal::new(action, Principal::new(Role::Developer, "ada"))
 }
 

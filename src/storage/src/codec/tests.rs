@@ -216,7 +216,11 @@ fn values_of_the_first_version_are_read() {
 #[ignore = "prints golden bytes for formats that are new"]
 fn print_golden() {
     let (mut world, file) = World::with_fleet(2, FILE);
-    world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
+    world.ok(RepositoryAction::Create {
+        name: name("site"),
+        default_branch: "main".into(),
+        team: None,
+    });
     let update = RefUpdate {
         name: "refs/heads/main".into(),
         old: None,
@@ -344,7 +348,8 @@ fn print_golden() {
 
     world.ok(ClusterAction::RecordConditions { present: vec![condition], ended: Vec::new() });
     world.ok(ClusterAction::RecordBackup { manifest: artifact(9).digest, missing_objects: 1 });
-    let with_key = RepositoryAction::Create { name: name("docs"), default_branch: "main".into() };
+    let with_key =
+        RepositoryAction::Create { name: name("docs"), default_branch: "main".into(), team: None };
     let command = Command { idempotency_key: Some("again".into()), ..world.command(with_key) };
     world.propose(command).unwrap();
 

@@ -44,7 +44,6 @@ use swell_values::{
     digest::Digest,
     event_seq::EventSeq,
     ids::{BuildId, GatewayId, RolloutId},
-    principal::Role,
     service::ServedServices,
     testing::name,
     units::{ByteSize, Millis, Timestamp},
@@ -127,6 +126,7 @@ fn world(scale: u32) -> (World, PipelineFile) {
             concurrency: 1,
             supersede: true,
             retention: Retention::default(),
+            team: None,
         });
         world.ok(BuildAction::Request {
             pipeline: name(&pipeline),
@@ -138,7 +138,11 @@ fn world(scale: u32) -> (World, PipelineFile) {
         });
     }
 
-    world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
+    world.ok(RepositoryAction::Create {
+        name: name("site"),
+        default_branch: "main".into(),
+        team: None,
+    });
     world.deployed(1, &file);
     (world, file)
 }
@@ -386,7 +390,11 @@ const RESTARTS: [&str; 4] =
 fn only_steps_of_a_rollout_restarts_and_removals_cost_more_with_each_chunk_of_targets() {
     let worlds = [1, 3].map(|chunks| {
         let (mut world, file) = World::with_fleet(chunks * CHUNK_TARGETS, FILE);
-        world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
+        world.ok(RepositoryAction::Create {
+            name: name("site"),
+            default_branch: "main".into(),
+            team: None,
+        });
         world.deployed(1, &file);
         world.applied.clear();
         (world, file)

@@ -136,6 +136,7 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
                 concurrency: 1,
                 supersede: true,
                 retention: Retention::default(),
+                team: None,
             }
             .into(),
             BuildAction::Request {
@@ -147,8 +148,12 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
                 resources: Resources::default(),
             }
             .into(),
-            RepositoryAction::Create { name: "site".parse().unwrap(), default_branch: text() }
-                .into(),
+            RepositoryAction::Create {
+                name: "site".parse().unwrap(),
+                default_branch: text(),
+                team: None,
+            }
+            .into(),
             RepositoryAction::Push {
                 repository: "site".parse().unwrap(),
                 updates: vec![RefUpdate {

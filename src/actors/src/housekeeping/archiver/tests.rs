@@ -78,6 +78,7 @@ impl Server {
             concurrency: 1,
             supersede: false,
             retention: Retention { history: Millis(0), ..Retention::default() },
+            team: None,
         };
         self.apply(create).await;
     }

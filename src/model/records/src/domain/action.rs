@@ -9,9 +9,9 @@ use crate::certificate::Authority;
 /// Actions on domains and maintenance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum DomainAction {
-    /// Adds or moves a domain: `domain.added`, `certificate.requested`. Proposed by admins.
+    /// Adds or moves a domain: `domain.added`, `certificate.requested`.
     Add(Box<NewDomain>),
-    /// Removes a domain: `domain.removed`, `certificate.removed`. Proposed by admins.
+    /// Removes a domain: `domain.removed`, `certificate.removed`.
     Remove { name: DomainName },
     /// Turns maintenance on, or changes its message: `environment.maintenance-started`.
     StartMaintenance { deployment: DeploymentId, message: Option<String> },

@@ -231,6 +231,22 @@ names! {
     CertificateOrderFailed => "certificate.order-failed",
     /// An HTTPS certificate was removed.
     CertificateRemoved => "certificate.removed",
+    /// A team was created.
+    TeamCreated => "team.created",
+    /// The environments, domains or sources that a team may use were changed.
+    TeamEdited => "team.edited",
+    /// A team was removed.
+    TeamRemoved => "team.removed",
+    /// A service account was created.
+    ServiceAccountCreated => "team.service-account-created",
+    /// A service account was removed, and its tokens were revoked.
+    ServiceAccountRemoved => "team.service-account-removed",
+    /// A pipeline or a repository was given to another team.
+    OwnershipTransferred => "ownership.transferred",
+    /// A person, a group or a service account got a role.
+    GrantAdded => "grant.added",
+    /// A person, a group or a service account lost a role.
+    GrantRemoved => "grant.removed",
     /// A domain was added, or moved to another target.
     DomainAdded => "domain.added",
     /// A domain was removed.
@@ -471,6 +487,7 @@ names! {
     Requests => "requests",
     Restarts => "restarts",
     Restored => "restored",
+    Role => "role",
     Rollout => "rollout",
     Runner => "runner",
     Secret => "secret",

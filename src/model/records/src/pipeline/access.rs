@@ -31,8 +31,7 @@ pub struct GitLogin {
 /// Logins with the values of their secrets.
 pub type OpenLogins = Vec<(GitLogin, SecretValue)>;
 
-/// A pipeline's access to repositories, beyond what the operator grants to all pipelines. Only
-/// administrators can change it.
+/// A pipeline's access to repositories, beyond what the operator grants to all pipelines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceAccess {
     /// At most one login per address, sorted by address.

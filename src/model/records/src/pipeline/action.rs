@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::PipelineName;
+use swell_values::ids::{PipelineName, TeamName};
 
 use super::{PipelineEdit, Retention, SkipReason, Source};
 use crate::repository::CommitId;
@@ -23,6 +23,9 @@ pub enum PipelineAction {
         /// Whether a newer push supersedes queued builds.
         supersede: bool,
         retention: Retention,
+        /// The team that owns it. None is the default team.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        team: Option<TeamName>,
     },
     /// Changes settings of a pipeline: `pipeline.edited` for each setting. Proposed by users.
     /// Rejected if an unfinished build depends on a changed setting.

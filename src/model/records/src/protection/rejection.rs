@@ -16,14 +16,6 @@ pub enum ProtectionRejection {
     NotPromoted { environment: EnvironmentName, release: ReleaseId, from: EnvironmentName },
     #[error("{release} was rolled back in {other}, and is quarantined there")]
     QuarantinedElsewhere { release: ReleaseId, other: EnvironmentName },
-    #[error(
-        "{environment} is protected, so only administrators and its operators may {what} there"
-    )]
-    NotOperator { environment: EnvironmentName, what: String },
-    #[error(
-        "{pipeline} is deployed to the protected environment {environment}, so only an administrator may change its source"
-    )]
-    Source { pipeline: PipelineName, environment: EnvironmentName },
     #[error("{name} is not an approver of {environment}")]
     NotApprover { name: String, environment: EnvironmentName, approvers: Vec<String> },
     #[error("{name} cannot approve {rollout}, because {name} pushed its release or asked for it")]
@@ -45,7 +37,6 @@ impl ProtectionRejection {
             Self::Branch { .. } => "branch_not_allowed",
             Self::NotPromoted { .. } => "not_promoted",
             Self::QuarantinedElsewhere { .. } => "quarantined_elsewhere",
-            Self::NotOperator { .. } | Self::Source { .. } => "not_operator",
             Self::NotApprover { .. } => "not_approver",
             Self::OwnRelease { .. } => "own_release",
             Self::ApprovedAlready { .. } | Self::NotAwaited(..) => "illegal_transition",
@@ -56,13 +47,7 @@ impl ProtectionRejection {
 
     /// Whether the rejection depends on who asked, so that another person could succeed.
     pub fn is_about_person(&self) -> bool {
-        matches!(
-            self,
-            Self::NotOperator { .. }
-                | Self::Source { .. }
-                | Self::NotApprover { .. }
-                | Self::OwnRelease { .. }
-        )
+        matches!(self, Self::NotApprover { .. } | Self::OwnRelease { .. })
     }
 
     /// Advice on how to resolve the rejection.
@@ -82,12 +67,6 @@ impl ProtectionRejection {
             Self::QuarantinedElsewhere { .. } => {
                 "deploy another release, or add `--force --why TEXT` to `swell deploy`".into()
             }
-            Self::NotOperator { environment, .. } => {
-                format!(
-                    "ask an administrator, or an operator that `swell env show {environment}` lists"
-                )
-            }
-            Self::Source { .. } => "ask an administrator".into(),
             Self::NotApprover { approvers, .. } => {
                 format!("ask one of these people: {}", approvers.join(", "))
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use swell_values::{
     ids::{EnvironmentName, SecretName},
-    principal::{Principal, Role},
+    principal::Principal,
     units::{Millis, Timestamp},
 };
 
@@ -31,12 +31,6 @@ impl Protection {
     /// Whether the protection restricts anything.
     pub fn is_set(&self) -> bool {
         *self != Self::default()
-    }
-
-    /// Whether `principal` is an administrator or one of the operators.
-    pub fn is_operator(&self, principal: &Principal) -> bool {
-        principal.role == Role::Admin
-            || principal.role.is_person() && self.operators.contains(&principal.name)
     }
 }
 

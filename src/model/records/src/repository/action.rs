@@ -1,7 +1,11 @@
 //! The commands for repositories.
 
 use serde::{Deserialize, Serialize};
-use swell_values::{digest::Digest, ids::RepositoryName, units::ByteSize};
+use swell_values::{
+    digest::Digest,
+    ids::{RepositoryName, TeamName},
+    units::ByteSize,
+};
 
 use super::{Bundle, RefUpdate};
 
@@ -13,6 +17,9 @@ pub enum RepositoryAction {
         name: RepositoryName,
         /// The branch that `HEAD` names.
         default_branch: String,
+        /// The team that owns it. None is the default team.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        team: Option<TeamName>,
     },
     /// Changes the branch that `HEAD` names: `repository.edited`. Proposed by users.
     SetDefaultBranch { name: RepositoryName, branch: String },

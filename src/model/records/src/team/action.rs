@@ -19,18 +19,19 @@ pub enum TeamAction {
     Edit { name: TeamName, allow: Box<Allowance>, deny: Box<Allowance> },
     /// Removes a team that owns nothing, with its grants and service accounts: `team.removed`.
     Remove { name: TeamName },
-    /// Gives a pipeline or a repository to another team: `ownership.transferred`. A hosted
-    /// repository and its pipelines move together, and the grants on those pipelines end.
+    /// Gives a pipeline or a repository to another team: `ownership.transferred`. A repository
+    /// takes along its pipelines, and a pipeline a repository that only it builds. The grants on
+    /// those pipelines end.
     Transfer { owned: Owned, to: TeamName },
     /// Adds a grant, or replaces its environments: `grant.added`.
     Grant(Box<Grant>),
     /// Removes one role of a grantee in a scope, or all of them: `grant.removed`.
     Revoke { grantee: Grantee, scope: Scope, role: Option<TeamRole> },
     /// Creates a service account, with a role on its team if one is given:
-    /// `service-account.created`.
+    /// `team.service-account-created`.
     CreateServiceAccount { id: ServiceAccountId, role: Option<TeamRole> },
     /// Removes a service account with its grants, and revokes its tokens:
-    /// `service-account.removed`.
+    /// `team.service-account-removed`.
     RemoveServiceAccount { id: ServiceAccountId },
 }
 

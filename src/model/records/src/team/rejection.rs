@@ -22,6 +22,8 @@ pub enum TeamRejection {
     ForeignRepository { team: TeamName, repository: RepositoryName },
     #[error("the name of {0} is taken by another team")]
     NameTaken(Subject),
+    #[error("{0} already leads to something that you do not manage")]
+    HostTaken(String),
     #[error("you could create this in more than one team")]
     TeamNeeded,
     #[error("team {team} still owns {owned}")]
@@ -50,7 +52,7 @@ impl TeamRejection {
             | Self::DomainNotAllowed { .. }
             | Self::SourceNotAllowed { .. }
             | Self::ForeignRepository { .. } => "team_not_allowed",
-            Self::NameTaken(_) | Self::ServiceAccountExists(_) => "exists",
+            Self::NameTaken(_) | Self::HostTaken(_) | Self::ServiceAccountExists(_) => "exists",
             Self::TeamNeeded | Self::TooMany { .. } | Self::NotListed { .. } => "invalid",
             Self::NotEmpty { .. } | Self::DefaultTeam | Self::LastOwner(_) => "needed",
             Self::NoGrant { .. } | Self::NoServiceAccount(_) => "not_found",
@@ -75,6 +77,7 @@ impl TeamRejection {
             Self::NameTaken(_) => {
                 "choose another name, or ask an administrator for `swell team transfer`".into()
             }
+            Self::HostTaken(_) => "choose another host, or ask an administrator".into(),
             Self::TeamNeeded => "name one with `--team`; `swell team ls` lists them".into(),
             Self::NotEmpty { .. } => "remove that first, or see `swell team transfer`".into(),
             Self::DefaultTeam => "leave it empty instead".into(),

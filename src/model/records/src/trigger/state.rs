@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use swell_values::{
     ids::{ForgeName, PipelineName, SecretName},
-    principal::Role,
     units::{Millis, Timestamp},
 };
 
@@ -31,14 +30,6 @@ pub struct TriggerSettings {
     pub hook_secret: Option<SecretName>,
     /// Whether pull requests from forks are built.
     pub forks: bool,
-}
-
-impl TriggerSettings {
-    /// Whether `role` may replace the settings `before` with these. Only an admin may turn on
-    /// `forks`.
-    pub fn may_replace(&self, before: &Self, role: Role) -> bool {
-        !self.forks || before.forks || role.allows(Role::Admin)
-    }
 }
 
 /// The state of a pull request after an action on it. Only the resulting state is used, because

@@ -54,6 +54,10 @@ pub fn decide(holder: &Holder, permission: Permission, facts: &Facts) -> Result<
     use Permission as P;
 
     match holder.role {
+        // An automatic deploy must not admit a pipeline that no operator has seen.
+        Role::System if permission == P::DeployFirst => {
+            return require(!facts.is_protected, Lack::Operator);
+        }
         Role::System | Role::Admin => return Ok(()),
         Role::Agent | Role::Gateway | Role::Runner | Role::Server => {
             return require(permission == P::Report, Lack::Person);
@@ -84,6 +88,7 @@ pub fn decide(holder: &Holder, permission: Permission, facts: &Facts) -> Result<
         P::RollBackFurther
         | P::DeployFirst
         | P::Resume
+        | P::StopRollback
         | P::SkipGate
         | P::LiftHold
         | P::LiftQuarantine

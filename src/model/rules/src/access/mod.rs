@@ -14,7 +14,7 @@ pub use swell_records::access::{Lack, Permission};
 
 pub use self::{
     decision::{Facts, Holder, Owner, decide},
-    resource::Resource,
+    resource::{Resource, team_of_image_name},
     rights::Rights,
     visible::Visible,
 };

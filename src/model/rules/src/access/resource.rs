@@ -7,10 +7,12 @@ use swell_records::{
     pipeline::{Pipeline, Source},
     rollout::deployments_of,
     tables::{ReadTables, TablesError, key},
-    team::{Owned, Scope, Team},
+    team::{Owned, Scope, ServiceAccountId, Team},
+    token,
 };
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, PipelineName, RepositoryName, TeamName},
+    principal::Role,
     subject::Subject,
 };
 
@@ -37,6 +39,14 @@ impl Resource {
             environment: environment.clone(),
             pipeline: pipeline.clone(),
         })
+    }
+
+    /// What a token belongs to: the team of its service account, or else the site.
+    pub fn of_token(grant: &token::Grant) -> Self {
+        match grant.name.parse::<ServiceAccountId>() {
+            Ok(id) if grant.role == Role::Service => Self::Team(id.team),
+            _ => Self::Site,
+        }
     }
 
     /// The subject that a refusal names.
@@ -167,7 +177,7 @@ fn is_any_protected<T: ReadTables>(
 }
 
 /// The team that has an image's name, or would get it: a new name `TEAM/...` goes to that team.
-pub(crate) fn team_of_image_name<T: ReadTables>(
+pub fn team_of_image_name<T: ReadTables>(
     tables: &T,
     name: &str,
 ) -> Result<Option<TeamName>, TablesError> {

@@ -109,9 +109,6 @@ impl Rights {
         permission: Permission,
         resource: &Resource,
     ) -> Result<Option<Lack>, TablesError> {
-        if self.is_administrator() {
-            return Ok(None);
-        }
         let facts = resource.facts(tables, &self.0, permission)?;
         Ok(decide(&self.0, permission, &facts).err())
     }

@@ -123,6 +123,10 @@ fn dispatch<T: Tables>(
     context: &mut Context<'_, T>,
     command: &Command,
 ) -> Result<Subject, RuleError> {
+    // Only the leader's actors have an epoch. They name a person only as the cause of their work.
+    if command.epoch.is_none() {
+        crate::authorization::check(context.tables, &command.principal, &command.action)?;
+    }
     crate::upgrade::refusals::check(context.tables, &command.action)?;
     check_dependents(context.tables, &command.action)?;
     crate::detachment::rules::check_action(context.tables, &command.action)?;
@@ -146,6 +150,7 @@ fn dispatch<T: Tables>(
         Action::Fleet(action) => crate::fleet::apply::apply(context, action),
         Action::Rollout(action) => crate::rollout::apply::apply(context, action),
         Action::Restore(action) => crate::restore::apply::apply(context, action),
+        Action::Team(action) => crate::team::apply::apply(context, action),
         Action::Task(action) => crate::task::apply::apply(context, action),
         Action::Protection(action) => crate::protection::apply::apply(context, action),
         Action::Placement(action) => crate::placement::apply::apply(context, action),

@@ -94,7 +94,7 @@ pub(crate) fn apply<T: Tables>(
             if build.state != BuildState::Uploading {
                 return Err(illegal(&build, RefusedStep::SucceedEarly));
             }
-            if let Some(name) = pin::missing(context.tables, file)? {
+            if let Some(name) = pin::missing(context.tables, &build.pipeline, file)? {
                 let reason = format!("the cluster has no image `{name}`");
                 let hint =
                     "`swell image ls` lists them; an administrator adds one with `swell image import` or `swell image pull`"

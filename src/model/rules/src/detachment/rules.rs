@@ -22,7 +22,7 @@ use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, TargetName, Ta
 
 use super::{Difference, attach::detach, difference::differences};
 use crate::{
-    access::check_operator,
+    access::{Permission, Resource, Rights},
     context::Context,
     placement,
     secret::{
@@ -168,7 +168,7 @@ pub(crate) fn admit_deploy<T: Tables>(
     let detachment = deployment.detached.clone().unwrap_or_default();
 
     if consent != Consent::default() {
-        check_may_answer(context, environment)?;
+        check_may_answer(context, &deployment)?;
     }
     if !consent.allows_older {
         check_not_older(context.tables, &restore, &deployment, &detachment, &release)?;
@@ -185,11 +185,10 @@ pub(crate) fn admit_deploy<T: Tables>(
 
 fn check_may_answer<T: Tables>(
     context: &Context<'_, T>,
-    environment: &EnvironmentName,
+    deployment: &Deployment,
 ) -> Result<(), RuleError> {
-    let what = "answer the questions of a restore";
-    check_operator(&context.environment(environment)?, &context.principal, what)?;
-    Ok(())
+    let rights = Rights::load(context.tables, &context.principal)?;
+    rights.check(context.tables, Permission::Attach, &Resource::Deployment(deployment.id()))
 }
 
 /// Refuses a release that would get an older version of a secret than the targets have.
@@ -285,7 +284,7 @@ fn settle_migration<T: Tables>(
     }
 
     let choice = choice.ok_or_else(|| migration_undecided(environment, release))?;
-    check_may_answer(context, environment)?;
+    check_may_answer(context, deployment)?;
     match choice {
         MigrationChoice::Run => Ok(()),
         MigrationChoice::Skip => task::lifecycle::skip_migration(context, release, environment),

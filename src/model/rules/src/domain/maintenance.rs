@@ -7,12 +7,9 @@ use swell_records::{
     rejection::{Rejection, RuleError},
     tables::{ReadTables, Record as _, Scan, Tables, TablesError},
 };
-use swell_values::{ids::DeploymentId, principal::Role, subject::Subject};
+use swell_values::{ids::DeploymentId, subject::Subject};
 
-use crate::{
-    access::check_operator,
-    context::{Context, invalid},
-};
+use crate::context::{Context, invalid};
 
 const DEFAULT_MESSAGE: &str = "This site is down for maintenance. Please try again later.";
 
@@ -25,7 +22,6 @@ pub(super) fn start<T: Tables>(
     deployment: &DeploymentId,
     message: Option<&str>,
 ) -> Result<Subject, RuleError> {
-    check_allowed(context, deployment)?;
     if !context.deployment(&deployment.environment, &deployment.pipeline)?.is_detached() {
         context.environment(&deployment.environment)?;
         context.pipeline(&deployment.pipeline)?;
@@ -62,7 +58,6 @@ pub(super) fn end<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &DeploymentId,
 ) -> Result<Subject, RuleError> {
-    check_allowed(context, deployment)?;
     let subject = Subject::Environment(deployment.environment.clone());
     let Some(maintenance) = Maintenance::of(context.tables, deployment)? else {
         // A misspelled name must not look like success.
@@ -75,18 +70,6 @@ pub(super) fn end<T: Tables>(
     let event = context.event(subject.clone(), EventKind::EnvironmentMaintenanceEnded);
     event.data(DataKey::Pipeline, &deployment.pipeline);
     Ok(subject)
-}
-
-/// An administrator may act even in an environment that a restored state lacks.
-fn check_allowed<T: Tables>(
-    context: &Context<'_, T>,
-    deployment: &DeploymentId,
-) -> Result<(), RuleError> {
-    if context.principal.role != Role::Admin {
-        let environment = context.environment(&deployment.environment)?;
-        check_operator(&environment, &context.principal, "turn maintenance on or off")?;
-    }
-    Ok(())
 }
 
 /// How many more deployments can be in maintenance.

@@ -11,7 +11,7 @@ pub(crate) mod apply;
 mod certificates;
 pub(crate) mod lifecycle;
 mod maintenance;
-mod ownership;
+pub(crate) mod ownership;
 pub(crate) mod restored;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

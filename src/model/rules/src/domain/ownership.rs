@@ -12,7 +12,7 @@ use super::addresses::Frontends;
 
 /// Rejects `site` if one of its hosts leads to another owner: by a domain, by a gateway's own
 /// entry, or as the default name of a service.
-pub(super) fn check<T: ReadTables>(
+pub(crate) fn check<T: ReadTables>(
     tables: &T,
     site: &Site,
     others: &[&Domain],

@@ -14,10 +14,7 @@ use swell_values::{
     units::BasisPoints,
 };
 
-use crate::{
-    access::check_operator,
-    context::{Context, invalid},
-};
+use crate::context::{Context, invalid};
 
 const VARIANTS_MAX: usize = 20;
 /// The longest name of a variant or a user, in bytes.
@@ -32,7 +29,7 @@ pub(crate) fn apply<T: Tables>(
     action: &FlagAction,
 ) -> Result<Subject, RuleError> {
     let FlagAction { environment, pipeline, name, edit, why } = action;
-    check_operator(&context.environment(environment)?, &context.principal, "change a flag")?;
+    context.environment(environment)?;
     context.pipeline(pipeline)?;
     let empty = FlagSet::empty(environment, pipeline);
     let subject = Subject::Environment(environment.clone());

@@ -5,20 +5,17 @@ use roaring::RoaringBitmap;
 use swell_records::{
     event::{DataKey, EventKind},
     fleet::{Environment, EnvironmentMembers, chunk::change_set, members},
-    protection::ProtectionRejection,
     rejection::{Rejection, RuleError},
     rollout::{Deployment, deployed::deployments_in},
     tables::{Record, Tables, key},
 };
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, PipelineName},
-    principal::Role,
     subject::Subject,
     units::Timestamp,
 };
 
 use crate::{
-    access::check_operator,
     context::Context,
     detachment, placement,
     policy::freeze,
@@ -88,14 +85,7 @@ pub(super) fn undeploy<T: Tables>(
     }
 
     if let Some(environment) = &environment {
-        check_operator(environment, &context.principal, "undeploy")?;
         check_not_frozen(environment, context.at)?;
-    } else if context.principal.role != Role::Admin {
-        // The lost environment may have been protected.
-        let environment = name.clone();
-        return Err(
-            ProtectionRejection::NotOperator { environment, what: "undeploy".into() }.into()
-        );
     }
 
     let event = context.event(subject.clone(), EventKind::EnvironmentPipelineUndeployed);
@@ -138,6 +128,7 @@ pub(super) fn rename<T: Tables>(
 
     rename_environment(context, name, to)?;
     crate::domain::lifecycle::follow_environment(context, name, Some(to))?;
+    crate::ownership::follow_environment(context.tables, name, Some(to))?;
     task::lifecycle::relocate(context, |at, pipeline| {
         (at == name).then(|| Some((to.clone(), pipeline.clone())))
     })?;
@@ -152,6 +143,7 @@ pub(super) fn remove<T: Tables>(
     take(context, name)?;
     remove_values_of(context, name)?;
     crate::domain::lifecycle::follow_environment(context, name, None)?;
+    crate::ownership::follow_environment(context.tables, name, None)?;
     let subject = Subject::Environment(name.clone());
     task::lifecycle::relocate(context, |at, _| (at == name).then_some(None))?;
     context.event(subject.clone(), EventKind::EnvironmentRemoved);

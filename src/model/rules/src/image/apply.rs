@@ -10,10 +10,12 @@ use swell_records::{
 };
 use swell_values::{
     digest::Digest,
+    ids::TeamName,
     image::{Image, ImageName},
     subject::Subject,
 };
 
+use crate::access::team_of_image_name;
 use crate::context::{Context, invalid};
 
 /// Maximum number of names per image.
@@ -50,9 +52,16 @@ fn import<T: Tables>(
         context.tables.put(&former)?;
     }
 
-    let mut names = find_stored(context.tables, &image.digest.hex())?
-        .map(|known| known.names)
-        .unwrap_or_default();
+    let team = team_of_image_name(context.tables, name.as_str())?;
+    let known = find_stored(context.tables, &image.digest.hex())?;
+    let teams = teams_after_import(known.as_ref(), team.as_ref());
+    // One team's import must not replace the layers that other teams use.
+    let kept = match &known {
+        Some(known) if team.is_some() => known.image.clone(),
+        _ => image.clone(),
+    };
+
+    let mut names = known.map(|known| known.names).unwrap_or_default();
     names.insert(name.clone());
     if names.len() > NAMES_MAX {
         return Err(invalid(
@@ -61,14 +70,30 @@ fn import<T: Tables>(
         ));
     }
 
-    context.tables.put(&StoredImage { image: image.clone(), names, imported_at: context.at })?;
-    context.tables.put(&ImageByName { name: name.clone(), digest: image.digest })?;
+    context.tables.put(&StoredImage { image: kept, names, teams, imported_at: context.at })?;
+    context.tables.put(&ImageByName { name: name.clone(), digest: image.digest, team })?;
     Ok(image.digest)
+}
+
+/// The teams that may use an image after `team` has imported it. None means all teams.
+fn teams_after_import(
+    known: Option<&StoredImage>,
+    team: Option<&TeamName>,
+) -> Option<BTreeSet<TeamName>> {
+    let mut teams = match known {
+        Some(known) => known.teams.clone()?,
+        None => BTreeSet::new(),
+    };
+    teams.insert(team?.clone());
+    Some(teams)
 }
 
 fn remove<T: Tables>(context: &mut Context<'_, T>, name: &ImageName) -> Result<Digest, RuleError> {
     let stored = find_stored(context.tables, name.as_str())?;
     let mut stored = stored.ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
+    // A team gives up only its own use of an image that others may name by its digest.
+    let is_used_by_others = team_of_image_name(context.tables, name.as_str())?
+        .is_some_and(|team| stored.teams != Some(BTreeSet::from([team])));
     let removed = if stored.names.remove(name) {
         BTreeSet::from([name.clone()])
     } else {
@@ -78,7 +103,7 @@ fn remove<T: Tables>(context: &mut Context<'_, T>, name: &ImageName) -> Result<D
         context.tables.delete::<ImageByName>(&key(name.as_str()))?;
     }
 
-    if stored.names.is_empty() {
+    if stored.names.is_empty() && !is_used_by_others {
         context.tables.delete::<StoredImage>(&stored.key())?;
     } else {
         context.tables.put(&stored)?;

@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
-    image::find,
     pipeline::Pipeline,
     rejection::{Rejection, RuleError},
     release::StoredArtifact,
     repository::CommitId,
     tables::{ReadTables, Tables, TablesError},
 };
-use swell_values::{image::ImageName, subject::Subject, units::ByteSize};
+use swell_values::{ids::PipelineName, image::ImageName, subject::Subject, units::ByteSize};
 
-use crate::{context::Context, release::store::store_artifact};
+use crate::{context::Context, ownership::image_for, release::store::store_artifact};
 
-/// The first image that a service of `file` names and the cluster lacks.
+/// The first image that a service of `file` names and `pipeline` cannot use.
 pub(crate) fn missing<'f, T: ReadTables>(
     tables: &T,
+    pipeline: &PipelineName,
     file: &'f PipelineFile,
 ) -> Result<Option<&'f ImageName>, TablesError> {
     for name in file.service.values().filter_map(|service| service.image.as_ref()) {
-        if find(tables, name.as_str())?.is_none() {
+        if image_for(tables, pipeline, name.as_str())?.is_none() {
             return Ok(Some(name));
         }
     }
@@ -52,7 +52,7 @@ pub(crate) fn pin<T: Tables>(
         let Some(name) = service.image.as_ref() else {
             continue;
         };
-        let image = find(context.tables, name.as_str())?
+        let image = image_for(context.tables, &pipeline.name, name.as_str())?
             .ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
         for layer in &image.layers {
             let digest = layer.digest;

@@ -16,6 +16,7 @@ use swell_records::{
     repository::{CommitId, Repository},
     rollout::FORMER_RELEASES_KEPT,
     tables::{Tables, TablesError, key},
+    team::Owned,
     token::grant::{joined, joined_labels},
 };
 use swell_values::{
@@ -31,7 +32,7 @@ use super::{
 };
 use crate::{
     context::{Context, invalid},
-    protection::apply::check_source_change,
+    ownership,
     secret::lifecycle::{check_new_name, check_new_source},
     trigger::apply::follow_source,
 };
@@ -41,7 +42,8 @@ pub(crate) fn apply<T: Tables>(
     action: &PipelineAction,
 ) -> Result<Subject, RuleError> {
     match action {
-        PipelineAction::Create { name, source, file, concurrency, supersede, retention } => {
+        PipelineAction::Create { name, source, file, concurrency, supersede, retention, team } => {
+            ownership::claim(context.tables, Owned::Pipeline(name.clone()), team.as_ref())?;
             let draft = Pipeline {
                 name: name.clone(),
                 source: source.clone(),
@@ -61,12 +63,7 @@ pub(crate) fn apply<T: Tables>(
             };
             create(context, draft)
         }
-        PipelineAction::Edit { name, edit: wanted } => {
-            if wanted.source.is_some() || wanted.file.is_some() {
-                check_source_change(context, name)?;
-            }
-            edit(context, name, wanted.clone())
-        }
+        PipelineAction::Edit { name, edit: wanted } => edit(context, name, wanted.clone()),
         PipelineAction::Rename { name, to } => rename(context, name, to),
         PipelineAction::Remove { name } => remove(context, name),
         PipelineAction::SkipPush { git_ref, commit, pipelines } => {

@@ -12,6 +12,7 @@ use swell_records::{
     release::{Release, release_key},
     rollout::deployments_of,
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
+    team::Owned,
 };
 use swell_values::{
     ids::{PipelineName, ReleaseId},
@@ -21,7 +22,7 @@ use swell_values::{
 use crate::{
     context::Context,
     lifecycle::cleanup::{check_cleaned, copy_release},
-    port_leases,
+    ownership, port_leases,
     secret::lifecycle::replace_pipeline,
     task,
     trigger::apply::hand_over,
@@ -61,6 +62,10 @@ pub(super) fn rename<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let pipeline = changeable(context, name)?;
     let shift = take_name(context.tables, to)?.saturating_sub(pipeline.first_release);
+    ownership::rename(context.tables, &Owned::Pipeline(name.clone()), Owned::Pipeline(to.clone()))?;
+    // A secret may have been shared with the new name before any pipeline had it.
+    crate::secret::lifecycle::check_new_source(context, to)?;
+
     let successor = Successor { name: to.clone(), shift };
     let first_release = pipeline.first_release + shift;
     let next_release = pipeline.next_release + shift;
@@ -131,6 +136,7 @@ fn give_up<T: Tables>(
     context.tables.delete::<Pipeline>(&pipeline.key())?;
     replace_pipeline(context, name, successor.as_ref().map(|successor| &successor.name))?;
     let renamed = successor.as_ref().map(|successor| &successor.name);
+    ownership::follow_pipeline(context, name, renamed)?;
     crate::domain::lifecycle::follow_pipeline(context, name, renamed)?;
     task::lifecycle::relocate(context, |at, of| {
         (of == name).then(|| renamed.map(|to| (at.clone(), to.clone())))

@@ -20,7 +20,7 @@ use super::{
     AssignedInstances, decide::LiveService, departures, live_services, moves,
     rollouts::check_lower_count, update,
 };
-use crate::{access::check_operator, context::Context};
+use crate::context::Context;
 
 pub(crate) fn apply<T: Tables>(
     context: &mut Context<'_, T>,
@@ -45,7 +45,7 @@ fn scale<T: Tables>(
     instances: &BTreeMap<ServiceName, u32>,
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
-    check_operator(&context.environment(&id.environment)?, &context.principal, "scale")?;
+    context.environment(&id.environment)?;
     let mut deployment = context.deployment(&id.environment, &id.pipeline)?;
     if deployment.is_detached() {
         return Err(RestoreRejection::Detached(id.clone()).into());

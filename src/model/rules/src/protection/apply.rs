@@ -7,13 +7,13 @@ use swell_records::{
         FreezeWindow, Period, Protection, ProtectionAction, ProtectionRejection, Statement,
     },
     rejection::{RefusedStep, Rejection, RuleError},
-    rollout::{BlockReason, RolloutHead, RolloutState, deployments_of},
+    rollout::{BlockReason, RolloutHead, RolloutState},
     tables::Tables,
     token::grant::joined,
 };
 use swell_values::{
-    ids::{EnvironmentName, PipelineName, RolloutId},
-    principal::{Role, is_user},
+    ids::{EnvironmentName, RolloutId},
+    principal::is_user,
     subject::Subject,
     text::{TEXT_BYTES_MAX, cut},
     units::Millis,
@@ -107,25 +107,6 @@ pub(crate) fn apply<T: Tables>(
             save_head(context, rollout)
         }
     }
-}
-
-/// Rejects a developer's change of a pipeline's source if the pipeline is deployed to a protected
-/// environment, because the protection relies on the source's branches.
-pub(crate) fn check_source_change<T: Tables>(
-    context: &Context<'_, T>,
-    pipeline: &PipelineName,
-) -> Result<(), RuleError> {
-    for deployment in deployments_of(context.tables, pipeline)? {
-        let environment = context.environment(&deployment.environment)?;
-        if environment.policy.protection.is_set() && !context.principal.role.allows(Role::Admin) {
-            return Err(ProtectionRejection::Source {
-                pipeline: pipeline.clone(),
-                environment: environment.name,
-            }
-            .into());
-        }
-    }
-    Ok(())
 }
 
 fn statement<T: Tables>(context: &Context<'_, T>, why: Option<&String>) -> Statement {

@@ -222,7 +222,8 @@ fn developer_gets_nothing_past_the_policy() {
         name: name("shop"),
         edit: PipelineEdit { file: Some("own.toml".into()), ..Default::default() },
     };
-    for action in for_operators.iter().cloned().chain([source.into()]) {
+    assert_eq!(world.by(Role::Developer, "ada", source).unwrap_err().code(), "forbidden");
+    for action in for_operators.iter().cloned() {
         assert_eq!(world.refused(action), "not_operator");
     }
     world.ok(ProtectionAction::Protect {

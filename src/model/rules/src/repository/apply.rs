@@ -9,6 +9,7 @@ use swell_records::{
         RepositoryAction,
     },
     tables::{Record as _, Scan, Tables, key},
+    team::Owned,
 };
 use swell_values::{digest::Digest, ids::RepositoryName, subject::Subject, units::ByteSize};
 
@@ -18,6 +19,7 @@ use super::{
     removal::{check_free, remove, rename},
 };
 use crate::context::{Context, invalid};
+use crate::ownership;
 
 /// Maximum number of refs that one push can update.
 pub const REF_UPDATES_MAX: usize = 1000;
@@ -30,7 +32,10 @@ pub(crate) fn apply<T: Tables>(
     action: &RepositoryAction,
 ) -> Result<Subject, RuleError> {
     match action {
-        RepositoryAction::Create { name, default_branch } => create(context, name, default_branch),
+        RepositoryAction::Create { name, default_branch, team } => {
+            ownership::claim(context.tables, Owned::Repository(name.clone()), team.as_ref())?;
+            create(context, name, default_branch)
+        }
         RepositoryAction::SetDefaultBranch { name, branch } => {
             set_default_branch(context, name, branch)
         }

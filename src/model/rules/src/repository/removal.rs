@@ -8,10 +8,11 @@ use swell_records::{
     rejection::{Rejection, RuleError},
     repository::{Bundle, Ref, Repository},
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
+    team::Owned,
 };
 use swell_values::{ids::RepositoryName, subject::Subject};
 
-use crate::{context::Context, lifecycle::cleanup::check_cleaned};
+use crate::{context::Context, lifecycle::cleanup::check_cleaned, ownership};
 
 /// Rejects a name that is in use, or whose cache on the servers may still hold the objects of a
 /// former repository.
@@ -32,6 +33,8 @@ pub(super) fn rename<T: Tables>(
     to: &RepositoryName,
 ) -> Result<Subject, RuleError> {
     check_free(context.tables, to)?;
+    let from = Owned::Repository(name.clone());
+    ownership::rename(context.tables, &from, Owned::Repository(to.clone()))?;
     let (repository, refs, bundles) = take(context, name)?;
     context.tables.put(&Repository { name: to.clone(), revision: context.index, ..repository })?;
     refs.into_iter()

@@ -26,6 +26,7 @@ use swell_values::{
 };
 
 use super::lookup::{Candidates, Choice};
+use crate::access::{Permission, Resource, Rights};
 use crate::branches::is_ref_at_commit;
 
 /// A version of a secret that the consumer is allowed to get.
@@ -259,9 +260,9 @@ pub fn for_task<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Vec<Granted>
     let release: Option<Release> = tables.get(&release_key(&run.release))?;
     let release =
         release.ok_or_else(|| Rejection::NotFound(Subject::Release(run.release.clone())))?;
-    let environment: Option<Environment> = tables.get(&key(run.environment.as_str()))?;
+    let deployment = Resource::deployment(&run.environment, &run.release.pipeline);
     let is_operator =
-        environment.is_some_and(|environment| environment.policy.protection.is_operator(&run.by));
+        Rights::load(tables, &run.by)?.allows(tables, Permission::UseBranchSecrets, &deployment)?;
     let mut record = ReleaseSecrets::load(tables, &release.id)?;
     if matches!(run.trigger, Trigger::Manual { .. }) && !is_operator {
         record.git_ref = None;

@@ -312,6 +312,7 @@ fn login_is_for_its_hosts_and_follows_its_pipeline() {
         concurrency: 1,
         supersede: true,
         retention,
+        team: None,
     };
 
     assert_eq!(early.refused(create.clone()), "secret_refused");

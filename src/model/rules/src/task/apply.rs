@@ -24,10 +24,7 @@ use swell_values::{
 use swell_wire::task::messages::AssignedTask;
 
 use super::decide::{Step, due_step, targets_of_task};
-use crate::{
-    access::check_operator,
-    context::{Context, Draft, invalid},
-};
+use crate::context::{Context, Draft, invalid};
 
 /// The maximum number of starts of an idempotent task whose outcome keeps being unknown. After
 /// that, a person decides.
@@ -61,11 +58,7 @@ pub(crate) fn apply<T: Tables>(
             target,
             input,
         } => {
-            check_operator(
-                &context.environment(environment)?,
-                &context.principal,
-                "run a command",
-            )?;
+            context.environment(environment)?;
 
             let release = stable_release(context, environment, pipeline)?;
             let (name, mut settings) = requested_task(&release, task.as_ref(), command)?;
@@ -123,11 +116,6 @@ pub(crate) fn apply<T: Tables>(
         }
         TaskAction::Cancel { id, why } => {
             let run = load(context, *id)?;
-            check_operator(
-                &context.environment(&run.environment)?,
-                &context.principal,
-                "cancel a task",
-            )?;
             if !matches!(run.state, TaskState::Queued | TaskState::Running) {
                 return Err(TaskRejection::NotCancelable(*id, run.state).into());
             }
@@ -452,7 +440,6 @@ fn resolve<T: Tables>(
     why: &str,
 ) -> Result<TaskId, RuleError> {
     let mut run = load(context, id)?;
-    check_operator(&context.environment(&run.environment)?, &context.principal, "resolve a task")?;
     if run.state != TaskState::Unknown || !run.is_open() {
         return Err(TaskRejection::NothingToResolve(id, run.state).into());
     }

@@ -5,6 +5,7 @@ use swell_records::{
     identity::IdentityRejection,
     rejection::{Rejection, RuleError},
     tables::{Record, Scan, Tables, key},
+    team::{ServiceAccount, ServiceAccountId, TeamRejection},
     token::{
         Credential, Grant, TargetGrant, Token, TokenAction, TokenByExpiry, TokenByName,
         grant::{joined, joined_labels},
@@ -55,6 +56,7 @@ pub(crate) fn apply<T: Tables>(
     match action {
         TokenAction::Create { hash, grant, lifetime, why } => {
             check_grant(grant)?;
+            check_service_account(context, grant)?;
             create(context, *hash, grant, Credential::Secret, *lifetime, why.as_ref())
         }
         TokenAction::Renew { token, lifetime, why } => {
@@ -90,6 +92,25 @@ pub(crate) fn apply<T: Tables>(
             Ok(subject)
         }
     }
+}
+
+/// Rejects a token for a service account that does not exist, or has too many tokens.
+fn check_service_account<T: Tables>(
+    context: &Context<'_, T>,
+    grant: &Grant,
+) -> Result<(), RuleError> {
+    let Ok(id) = grant.name.parse::<ServiceAccountId>() else { return Ok(()) };
+    if context.tables.get::<ServiceAccount>(&id.key())?.is_none() {
+        return Err(TeamRejection::NoServiceAccount(id).into());
+    }
+
+    let max = super::admission::NAMESAKES_MAX;
+    let own = Scan::prefix(key(grant.name.as_str()));
+    if context.tables.scan::<TokenByName>(&own, max)?.len() == max {
+        let what = "current and recent tokens of a service account".to_owned();
+        return Err(TeamRejection::TooMany { what, max }.into());
+    }
+    Ok(())
 }
 
 /// Adds a token and emits `token.created`. The caller must have checked the grant.
@@ -286,6 +307,7 @@ pub(crate) fn check_grant(
         Role::System | Role::Server => {
             return Err(invalid("role", format!("a token cannot have the role `{role}`")));
         }
+        Role::Service => name.parse::<ServiceAccountId>().err().map(|error| error.to_string()),
         Role::Agent => name.parse::<TargetName>().err().map(|error| error.to_string()),
         Role::Runner => name.parse::<RunnerName>().err().map(|error| error.to_string()),
         _ => (!is_user(name)).then(|| "it must have 1 to 64 of `A-Z a-z 0-9 . _ @ + -`".to_owned()),

@@ -221,13 +221,6 @@ fn set<T: Tables>(
         .get::<Trigger>(&pipeline.key())?
         .map(|trigger| trigger.settings)
         .unwrap_or_default();
-    if !settings.may_replace(&before, context.principal.role) {
-        return Err(invalid(
-            "forks",
-            "builds of forks are off, and only an administrator can turn them on",
-        ));
-    }
-
     context.edited(&subject, EventKind::PipelineEdited, shown(&before), shown(settings));
     store(context, &pipeline, |trigger| {
         trigger.settings = settings.clone();

@@ -12,6 +12,7 @@
 //!   the former fields, so the step must come before all other steps that write this table.
 
 mod data_in_place;
+mod default_team;
 mod deployment_keys;
 pub mod election;
 mod outdated_machines;
@@ -37,6 +38,7 @@ pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
         deployment_keys::convert,
         placement::convert,
         data_in_place::convert,
+        default_team::convert,
     ];
 
     steps.iter().try_for_each(|step| step(tables))

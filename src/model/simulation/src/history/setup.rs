@@ -146,6 +146,7 @@ impl History {
                 supersede: true,
                 // The shortest retention, so that there are artifacts to delete.
                 retention: Retention { releases: 3, age: Millis(0), ..Retention::default() },
+                team: None,
             });
         }
 

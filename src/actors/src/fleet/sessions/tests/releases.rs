@@ -47,6 +47,7 @@ impl Server {
             concurrency: 1,
             supersede: true,
             retention: Retention::default(),
+            team: None,
         };
 
         self.apply(create).await.unwrap();

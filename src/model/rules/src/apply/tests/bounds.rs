@@ -83,6 +83,7 @@ fn pipeline_has_an_address_and_a_path_that_git_can_use() {
         concurrency: 1,
         supersede: true,
         retention: Retention::default(),
+        team: None,
     };
 
     let of_address = |address: &str| create(address, "swell.toml");

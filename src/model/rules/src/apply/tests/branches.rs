@@ -22,7 +22,11 @@ const FORK: &str = "refs/pull/7/head";
 /// A world whose pipeline `shop` builds the hosted repository `code`.
 fn world() -> World {
     let (mut world, _) = World::with_fleet(0, FILE);
-    world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
+    world.ok(RepositoryAction::Create {
+        name: name("code"),
+        default_branch: "main".into(),
+        team: None,
+    });
     world.put(&Pipeline { source: Source::Hosted(name("code")), ..world.get(key("shop")) });
     world
 }

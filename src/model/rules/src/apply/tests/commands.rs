@@ -197,7 +197,8 @@ fn if_match_is_never_ignored() {
         let command = Command { if_revision: Some(revision), ..world.command(action) };
         world.propose(command).map_err(|rejection| rejection.code())
     };
-    let action = RepositoryAction::Create { name: name("site"), default_branch: "main".into() };
+    let action =
+        RepositoryAction::Create { name: name("site"), default_branch: "main".into(), team: None };
     assert_eq!(
         guarded(&mut world, action.into(), 1).unwrap_err(),
         "invalid",
@@ -216,7 +217,11 @@ fn if_match_is_never_ignored() {
 }
 
 fn create_repository(world: &mut World) {
-    world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
+    world.ok(RepositoryAction::Create {
+        name: name("code"),
+        default_branch: "main".into(),
+        team: None,
+    });
 }
 
 fn push(updates: &[(&str, Option<u8>, Option<u8>)]) -> RepositoryAction {
@@ -242,7 +247,8 @@ fn refs_move_by_compare_and_swap_all_or_none() {
     assert_eq!(
         world.refused(RepositoryAction::Create {
             name: name("code"),
-            default_branch: "main".into()
+            default_branch: "main".into(),
+            team: None
         }),
         "exists"
     );
@@ -388,6 +394,7 @@ fn create(concurrency: u32, source: Source, file: &str, releases: u32) -> Pipeli
         concurrency,
         supersede: true,
         retention,
+        team: None,
     }
 }
 

@@ -511,6 +511,7 @@ fn join_reads_the_leases_of_its_chunk_once_however_many_releases_run_there() {
                 concurrency: 1,
                 supersede: true,
                 retention: Retention::default(),
+                team: None,
             });
 
             let commit = commit(number);

@@ -54,6 +54,7 @@ fn create(pipeline: &str, source: Source) -> PipelineAction {
         concurrency: 1,
         supersede: true,
         retention,
+        team: None,
     }
 }
 
@@ -445,7 +446,11 @@ fn event_of_a_login_with_a_token_names_its_address_and_secret_and_no_host_keys()
 #[test]
 fn changes_of_a_pipeline_announce_new_builds_lost_history_and_data_that_stays() {
     let (mut world, file) = World::with_fleet(0, FILE);
-    world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
+    world.ok(RepositoryAction::Create {
+        name: name("code"),
+        default_branch: "main".into(),
+        team: None,
+    });
     let edit =
         PipelineEdit { source: Some(Source::Hosted(name("code"))), ..PipelineEdit::default() };
     let mut moved = world.clone();

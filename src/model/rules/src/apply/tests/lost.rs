@@ -178,6 +178,7 @@ fn removal_of_a_target_reads_the_same_number_of_records_whatever_pipelines_there
                 concurrency: 1,
                 supersede: true,
                 retention: Retention::default(),
+                team: None,
             });
         }
         world.connect(1, &set([0, 2]));

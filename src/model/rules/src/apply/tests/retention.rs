@@ -283,6 +283,7 @@ fn artifact_of_two_pipelines_is_kept_for_the_longest_retention() {
         concurrency: 1,
         supersede: true,
         retention: SHORT,
+        team: None,
     });
 
     let git_ref = "refs/heads/main".to_owned();

@@ -49,7 +49,7 @@ impl Unchanged {
             return Ok(None);
         };
         let Some(release) = tables.get::<Release>(&release_key(&id))? else { return Ok(None) };
-        if pin::missing(tables, &release.file)?.is_some() {
+        if pin::missing(tables, &release.id.pipeline, &release.file)?.is_some() {
             return Ok(None);
         }
         let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;

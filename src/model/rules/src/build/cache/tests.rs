@@ -34,7 +34,11 @@ const TOPIC: &str = "refs/heads/topic";
 
 fn world() -> World {
     let (mut world, _) = World::with_fleet(0, FILE);
-    world.ok(RepositoryAction::Create { name: name("shop"), default_branch: "main".into() });
+    world.ok(RepositoryAction::Create {
+        name: name("shop"),
+        default_branch: "main".into(),
+        team: None,
+    });
     let pipeline: Pipeline = world.get(key("shop"));
     world.put(&Pipeline { source: Source::Hosted(name("shop")), concurrency: 4, ..pipeline });
     world

@@ -31,7 +31,6 @@ use super::{
     traffic,
 };
 use crate::{
-    access::check_operator,
     context::Context,
     policy::approvals_missing,
     port_leases,
@@ -428,7 +427,6 @@ fn check_promotable<T: Tables>(
         return Err(TaskRejection::MigrationPending(rollout.id).into());
     }
 
-    check_operator(&context.environment(&rollout.environment)?, &context.principal, "skip a gate")?;
     Ok(())
 }
 

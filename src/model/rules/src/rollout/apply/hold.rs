@@ -14,12 +14,9 @@ use swell_values::{
 };
 
 use crate::{
-    access::check_operator,
+    access::{Permission, Resource, Rights},
     context::{Context, Draft, invalid},
 };
-
-/// The action that a protected environment allows only to its operators.
-const LIFT: &str = "lift a hold";
 
 pub(super) fn set<T: Tables>(
     context: &mut Context<'_, T>,
@@ -41,7 +38,7 @@ pub(crate) fn lift<T: Tables>(
     name: &EnvironmentName,
     pipeline: &PipelineName,
 ) -> Result<Subject, RuleError> {
-    check_operator(&context.environment(name)?, &context.principal, LIFT)?;
+    context.environment(name)?;
     let mut deployment = context.deployment(name, pipeline)?;
     if deployment.hold.is_none() {
         let why = format!("automatic deploys of {pipeline} to {name} are not on hold");
@@ -67,8 +64,12 @@ pub(super) fn allow_lifting<T: Tables>(
         return Ok(());
     }
 
-    let environment = context.environment(&rollout.environment)?;
-    if check_operator(&environment, &context.principal, LIFT).is_ok() {
+    let rights = Rights::load(context.tables, &context.principal)?;
+    if rights.allows(
+        context.tables,
+        Permission::LiftHold,
+        &Resource::Deployment(deployment.id()),
+    )? {
         rollout.clearance.lifts_hold_of = Some(hold.at);
     }
     Ok(())

@@ -16,10 +16,7 @@ use super::{
     forward, hold,
     steps::{illegal, named_event, open_head, save_head},
 };
-use crate::{
-    access::check_operator,
-    context::{Context, invalid},
-};
+use crate::context::{Context, invalid};
 
 /// Creates the rollout that a person requested. An urgent deploy takes over an open deploy of the
 /// same release, because it would otherwise wait for that rollout's bakes.
@@ -76,7 +73,6 @@ pub(super) fn skip_bakes<T: Tables>(
     if rollout.state == RolloutState::RollingBack {
         return Err(illegal(&rollout, RefusedStep::Promote));
     }
-    check_operator(&context.environment(&rollout.environment)?, &context.principal, "skip a bake")?;
     if why.is_none() {
         return Err(invalid("why", "skipping all bakes needs a reason"));
     }

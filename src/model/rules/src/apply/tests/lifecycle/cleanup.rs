@@ -219,7 +219,11 @@ fn renamed_pipeline_knows_the_newest_build_of_each_commit_that_is_no_repetition(
 fn repository_takes_refs_bundles_and_pipelines_to_its_new_name_and_goes_after_them() {
     let mut world = World::new();
     let empty = world.tables.in_use();
-    let host = || RepositoryAction::Create { name: name("code"), default_branch: "main".into() };
+    let host = || RepositoryAction::Create {
+        name: name("code"),
+        default_branch: "main".into(),
+        team: None,
+    };
     world.ok(host());
     assert_eq!(
         change(&mut world.clone(), RepositoryAction::Remove { name: name("code") }),

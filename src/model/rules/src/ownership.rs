@@ -1,0 +1,213 @@
+//! What a team owns and may use, and how ownership and grants follow renames and removals. Who may
+//! ask for a change is decided in `access`.
+
+use std::collections::BTreeSet;
+
+use swell_records::{
+    event::{DataKey, EventKind},
+    image::{ImageByName, find_stored},
+    pipeline::Source,
+    rejection::{Rejection, RuleError},
+    rollout::deployments_of,
+    tables::{ReadTables, Record, Scan, Tables, TablesError, key},
+    team::{Grant, GrantByScope, Owned, Ownership, Scope, Team, TeamRejection},
+    token::grant::joined,
+};
+use swell_values::{
+    ids::{EnvironmentName, PipelineName, TeamName},
+    image::Image,
+    principal::Principal,
+    subject::Subject,
+};
+
+use crate::{
+    access::{Permission, Resource, Rights},
+    context::Context,
+};
+
+/// Reads a team that must exist.
+pub fn team<T: ReadTables>(tables: &T, name: &TeamName) -> Result<Team, RuleError> {
+    Team::find(tables, name)?.ok_or_else(|| Rejection::NotFound(Subject::Team(name.clone())).into())
+}
+
+/// Reads the team of a pipeline.
+pub(crate) fn team_of<T: ReadTables>(tables: &T, name: &PipelineName) -> Result<Team, RuleError> {
+    let owned = Owned::Pipeline(name.clone());
+    team(tables, &owned.team(tables)?.ok_or_else(|| Rejection::NotFound(owned.subject()))?)
+}
+
+/// The team for a new repository or pipeline whose creator names none: that of its hosted `source`,
+/// or else the only team in which the creator may create it.
+///
+/// # Errors
+/// When there are several such teams.
+pub fn implied_team<T: ReadTables>(
+    tables: &T,
+    creator: &Principal,
+    source: Option<&Source>,
+) -> Result<TeamName, RuleError> {
+    let rights = Rights::load(tables, creator)?;
+    if let Some(Source::Hosted(repository)) = source {
+        rights.check(tables, Permission::Read, &Resource::Repository(repository.clone()))?;
+        return Ok(Owned::Repository(repository.clone()).team(tables)?.unwrap_or_default());
+    }
+
+    let mut joined_team = None;
+    let mut allowed = BTreeSet::new();
+    for grant in rights.grants() {
+        let Scope::Team(name) = &grant.scope else { continue };
+        joined_team = Some(name);
+        if rights.allows(tables, Permission::Create, &Resource::Team(name.clone()))? {
+            allowed.insert(name);
+        }
+    }
+    if allowed.len() > 1 {
+        return Err(TeamRejection::TeamNeeded.into());
+    }
+    // Without any such team, the later refusal should name one that the creator knows.
+    Ok(allowed.pop_first().or(joined_team).cloned().unwrap_or_default())
+}
+
+/// Whether the fleet runs a pipeline that a restored state lacks, and whose team is thus unknown.
+pub(crate) fn is_lost<T: ReadTables>(tables: &T, name: &PipelineName) -> Result<bool, TablesError> {
+    Ok(tables.get::<Ownership>(&Owned::Pipeline(name.clone()).key())?.is_none()
+        && !deployments_of(tables, name)?.is_empty()
+        && !tables.scan::<Team>(&Scan::all(), 1)?.is_empty())
+}
+
+/// Rejects a pipeline whose team may not use `environment`.
+pub(crate) fn check_environment<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+    environment: &EnvironmentName,
+) -> Result<(), RuleError> {
+    let team = team_of(tables, pipeline)?;
+    if team.may_use(environment) {
+        return Ok(());
+    }
+    let environment = environment.clone();
+    Err(TeamRejection::EnvironmentNotAllowed { team: team.name, environment }.into())
+}
+
+/// Rejects the address of a remote repository or image that `team` may not name. Servers fetch it
+/// with the site's credentials.
+pub fn check_source(team: &Team, address: &str) -> Result<(), RuleError> {
+    let is_below = |prefix: &String| {
+        let Some(rest) = address.strip_prefix(prefix.as_str()) else { return false };
+        rest.is_empty() || rest.starts_with('/') || prefix.ends_with(['/', ':'])
+    };
+    if team.sources.iter().any(is_below) && !address.split('/').any(|part| part == "..") {
+        return Ok(());
+    }
+    let address = address.to_owned();
+    Err(TeamRejection::SourceNotAllowed { team: team.name.clone(), address }.into())
+}
+
+/// Reads the image with this name or digest, unless it is only for other teams than `pipeline`'s.
+pub fn image_for<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+    name: &str,
+) -> Result<Option<Image>, TablesError> {
+    let Some(stored) = find_stored(tables, name)? else { return Ok(None) };
+    let Some(team) = Owned::Pipeline(pipeline.clone()).team(tables)? else { return Ok(None) };
+    let is_usable = match tables.get::<ImageByName>(&key(name))? {
+        Some(named) => named.team.is_none_or(|owner| owner == team),
+        None => stored.teams.is_none_or(|teams| teams.contains(&team)),
+    };
+    Ok(is_usable.then_some(stored.image))
+}
+
+/// Gives a name to a team, unless another team has or had it.
+pub(crate) fn claim<T: Tables>(
+    tables: &mut T,
+    owned: Owned,
+    claimant: Option<&TeamName>,
+) -> Result<(), RuleError> {
+    let team = Some(team(tables, &claimant.cloned().unwrap_or_default())?.name);
+    if tables.get::<Ownership>(&owned.key())?.is_some_and(|former| former.team != team) {
+        return Err(TeamRejection::NameTaken(owned.subject()).into());
+    }
+    Ok(tables.put(&Ownership { owned, team })?)
+}
+
+/// Gives the new name of something to the team of its former name.
+pub(crate) fn rename<T: Tables>(tables: &mut T, from: &Owned, to: Owned) -> Result<(), RuleError> {
+    let team = from.team(tables)?;
+    claim(tables, to, team.as_ref())
+}
+
+/// Ends the grants on a pipeline, or moves them to its new name.
+pub(crate) fn follow_pipeline<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &PipelineName,
+    renamed: Option<&PipelineName>,
+) -> Result<(), TablesError> {
+    for grant in Grant::on(context.tables, &Scope::Pipeline(name.clone()))? {
+        remove_grant(context, &grant)?;
+        if let Some(to) = renamed {
+            add_grant(context, &Grant { scope: Scope::Pipeline(to.clone()), ..grant })?;
+        }
+    }
+    Ok(())
+}
+
+/// Renames or removes an environment in all teams and grants, so that a later environment of that
+/// name inherits nothing. Reads every team and grant.
+pub(crate) fn follow_environment<T: Tables>(
+    tables: &mut T,
+    name: &EnvironmentName,
+    renamed: Option<&EnvironmentName>,
+) -> Result<(), TablesError> {
+    let follow = |listed: &mut Option<BTreeSet<EnvironmentName>>| {
+        let Some(listed) = listed else { return false };
+        let was_listed = listed.remove(name);
+        if was_listed {
+            listed.extend(renamed.cloned());
+        }
+        was_listed
+    };
+    edit_all(tables, |team: &mut Team| follow(&mut team.environments))?;
+    edit_all(tables, |grant: &mut Grant| follow(&mut grant.environments))?;
+    edit_all(tables, |listed: &mut GrantByScope| follow(&mut listed.0.environments))
+}
+
+/// Passes every record of a table to `edit`, and writes those for which it returns true.
+pub(crate) fn edit_all<R: Record, T: Tables>(
+    tables: &mut T,
+    edit: impl Fn(&mut R) -> bool,
+) -> Result<(), TablesError> {
+    let mut edited = Vec::new();
+    tables.for_each(Scan::all(), |mut record: R| {
+        if edit(&mut record) {
+            edited.push(record);
+        }
+    })?;
+    edited.iter().try_for_each(|record| tables.put(record))
+}
+
+pub(crate) fn add_grant<T: Tables>(
+    context: &mut Context<'_, T>,
+    grant: &Grant,
+) -> Result<(), TablesError> {
+    announce(context, grant, EventKind::GrantAdded);
+    context.tables.put(grant)?;
+    context.tables.put(&GrantByScope(grant.clone()))
+}
+
+pub(crate) fn remove_grant<T: Tables>(
+    context: &mut Context<'_, T>,
+    grant: &Grant,
+) -> Result<(), TablesError> {
+    announce(context, grant, EventKind::GrantRemoved);
+    context.tables.delete::<Grant>(&grant.key())?;
+    context.tables.delete::<GrantByScope>(&GrantByScope(grant.clone()).key())
+}
+
+fn announce<T: Tables>(context: &mut Context<'_, T>, grant: &Grant, kind: EventKind) {
+    let event = context.event(grant.scope.subject(), kind);
+    event.data(DataKey::Holder, &grant.grantee).data(DataKey::Role, grant.role);
+    if let Some(environments) = &grant.environments {
+        event.data(DataKey::Terms, joined(environments));
+    }
+}

@@ -1,0 +1,4 @@
+//! The rules for teams, their grants and their service accounts.
+
+pub mod apply;
+mod members;
