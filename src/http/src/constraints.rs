@@ -23,7 +23,7 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
     let states = |names: &[&str]| json!({ "enum": ([&["open", "ended"], names].concat()) });
     Some(match (collection, word) {
         ("builds", "id") => pattern(&format!("b{NUMBER}")),
-        ("rollouts", "id") => pattern(&format!("r{NUMBER}")),
+        ("rollouts", "id") | ("blobs", "rollout") => pattern(&format!("r{NUMBER}")),
         ("tasks", "id") => pattern(&format!("j{NUMBER}")),
         ("why", "id") => pattern(&format!("[br]{NUMBER}")),
         ("releases", "id") | ("rollbacks", "to") | (_, "release") => {

@@ -2,7 +2,7 @@
 //! Handlers propose commands and read state. They do not depend on the actors that react to applied
 //! commands.
 //!
-//! - `endpoints`: the table of endpoints, each with its handler and the role that it requires
+//! - `endpoints`: the table of endpoints, each with its handler and the permission that it needs
 //! - `routes`, `constraints`: the router and the OpenAPI document, both made from that table
 //! - `resources`: the handlers, one file for each kind of resource
 //! - `app`: the state that handlers share
@@ -39,7 +39,7 @@ mod streams;
 mod tls;
 
 pub use app::{Api, Options};
-pub use auth::access_rules::{Needs, Rule};
+pub use auth::access_rules::{Needs, On, Rule};
 pub use auth::denials;
 pub use limits::quotas::Quota;
 pub use limits::request_classes::{Limits, Machine, RequestClass};

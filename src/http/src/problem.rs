@@ -110,7 +110,8 @@ impl Problem {
         self
     }
 
-    fn status_code(&self) -> StatusCode {
+    /// The HTTP status.
+    pub fn status_code(&self) -> StatusCode {
         StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 }

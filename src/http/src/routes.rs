@@ -35,7 +35,7 @@ use crate::{
     app::{Api, App},
     auth::access_rules::{Needs, Rule, Rules},
     constraints, endpoints,
-    enforcement::access,
+    enforcement::{access, authorization},
     input::JSON_BYTES_MAX,
     limits::{
         framing,
@@ -71,7 +71,10 @@ pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
 
     router
         .route(DOCUMENT_PATH, get(async |headers: HeaderMap| DOCUMENT.answer(&headers)))
-        .route_layer(middleware::from_fn_with_state(app.clone(), access::guard))
+        .route_layer((
+            middleware::from_fn_with_state(app.clone(), access::guard),
+            middleware::from_fn_with_state(app.clone(), authorization::guard),
+        ))
         .method_not_allowed_fallback(method_not_allowed)
         .fallback(not_found)
         // The outermost layer comes first. They are added as one tuple, because each call of
@@ -186,8 +189,8 @@ impl Document {
     }
 }
 
-/// Adds to every operation its required token, the lowest role of a person who may call it
-/// (`x-role`), its errors and its constraints.
+/// Adds to every operation its required token, the permission that a person needs
+/// (`x-permission`), its errors and its constraints.
 fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
     let bearer = SecurityScheme::Http(HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build());
     document.components.get_or_insert_default().add_security_scheme("token", bearer);
@@ -206,8 +209,9 @@ fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
                 operation.security =
                     Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>("token", [])]);
             }
-            if let Some(role) = rule.and_then(|rule| rule.needs.least_person()) {
-                operation.extensions = Some([("x-role", role.name())].into_iter().collect());
+            if let Some(Needs::Permission { permission, .. }) = rule.map(|rule| rule.needs) {
+                operation.extensions =
+                    Some([("x-permission", permission.name())].into_iter().collect());
             }
             let content =
                 ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();

@@ -1,13 +1,13 @@
 //! Reads the current value of each metric, from replicated state and from this server's own meters.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{app::App, metrics::declarations as metric, problem::Problem};
 use swell_raft::View;
 use swell_records::{
     backup::BackupStatus,
     build::{
-        BuildCount, BuildState, Resources,
+        Build, BuildCount, BuildState, OpenBuild, Resources,
         cache::{CacheResult, CacheTotals},
     },
     cluster::Cluster,
@@ -15,19 +15,20 @@ use swell_records::{
     fleet::connected,
     rollout::{OpenRollout, RolloutHead, RolloutState},
     server::ServerState,
-    tables::{ReadTables, key},
+    tables::{ReadTables, Scan, key},
     token::next_machine_expiry,
 };
 use swell_rules::{
+    access::{Rights, Visible},
     build::queue::QueueStatus,
     server::{health::Survey, majority::failure_tolerance},
 };
 use swell_system::{clock::unix_ms, metrics::Scrape};
-use swell_values::units::Timestamp;
+use swell_values::{subject::Subject, units::Timestamp};
 use swell_wire::distribution::FetchTotals;
 
 /// All metrics, in the text format of Prometheus.
-pub async fn text(app: &App) -> Result<String, Problem> {
+pub async fn text(app: &App, rights: Arc<Rights>) -> Result<String, Problem> {
     let node = app.node.clone();
     let waits = app.waits.clone();
     let mut out = app
@@ -49,7 +50,8 @@ pub async fn text(app: &App) -> Result<String, Problem> {
                 out.add(&metric::DISK_BYTES, &[&what], bytes as f64);
             }
             of_state(view, &mut out)?;
-            of_conditions(view, node.now(), &mut out)?;
+            of_work(view, &rights, &mut out)?;
+            of_conditions(view, &rights, node.now(), &mut out)?;
             of_queue(&*waits.queue(view, 0)?, &mut out);
             Ok(out)
         })
@@ -114,10 +116,21 @@ fn of_servers(survey: &Survey, out: &mut Scrape) {
     out.add(&metric::FEATURE_LEVEL, &[], f64::from(servers.feature_level));
 }
 
-fn of_conditions(view: &View, now: Timestamp, out: &mut Scrape) -> Result<(), Problem> {
-    let recorded = RecordedCondition::all(view)?;
+fn of_conditions(
+    view: &View,
+    rights: &Rights,
+    now: Timestamp,
+    out: &mut Scrape,
+) -> Result<(), Problem> {
+    let mut kinds = Vec::new();
+    for RecordedCondition { condition, .. } in RecordedCondition::all(view)? {
+        if rights.sees(view, &condition.pipeline.map_or(condition.subject, Subject::Pipeline))? {
+            kinds.push(condition.kind);
+        }
+    }
+
     for kind in ConditionKind::ALL.iter().filter(|kind| kind.is_failure()) {
-        let count = recorded.iter().filter(|record| record.condition.kind == *kind).count();
+        let count = kinds.iter().filter(|one| *one == kind).count();
         out.add(&metric::CONDITIONS, &[&kind.name()], count as f64);
     }
 
@@ -146,21 +159,49 @@ fn of_state(view: &View, out: &mut Scrape) -> Result<(), Problem> {
     }
     out.add(&metric::BUILDS_UNCHANGED, &[], caches.unchanged_builds as f64);
 
+    Ok(())
+}
+
+/// The number of open builds in each state, by the name of the state.
+fn open_builds(view: &View, visible: &Visible) -> Result<BTreeMap<&'static str, u64>, Problem> {
+    let mut counts = BTreeMap::new();
+    if visible.is_all() {
+        for state in BuildState::ALL {
+            let count: Option<BuildCount> = view.get(&key(state.name()))?;
+            counts.insert(state.name(), count.map_or(0, |count| count.count));
+        }
+        return Ok(counts);
+    }
+
+    let mut ids = Vec::new();
+    view.for_each(Scan::all(), |open: OpenBuild| {
+        if visible.pipeline(&open.pipeline) {
+            ids.push(open.build);
+        }
+    })?;
+    for id in ids {
+        if let Some(build) = view.get::<Build>(&key(id.0))? {
+            *counts.entry(build.state.name()).or_default() += 1;
+        }
+    }
+    Ok(counts)
+}
+
+fn of_work(view: &View, rights: &Rights, out: &mut Scrape) -> Result<(), Problem> {
+    let visible = rights.visible(view)?;
+    let mut builds = open_builds(view, &visible)?;
     for state in BuildState::ALL.into_iter().filter(|state| !state.is_end()) {
-        let count: Option<BuildCount> = view.get(&key(state.name()))?;
-        out.add(
-            &metric::BUILDS_OPEN,
-            &[&state.name()],
-            count.map_or(0, |count| count.count) as f64,
-        );
+        let count = builds.remove(state.name()).unwrap_or_default();
+        out.add(&metric::BUILDS_OPEN, &[&state.name()], count as f64);
     }
 
     let mut rollouts: BTreeMap<&'static str, u64> = BTreeMap::new();
     for id in OpenRollout::all(view)? {
-        let rollout: Option<RolloutHead> = view.get(&key(id.0))?;
-        *rollouts
-            .entry(rollout.map_or(RolloutState::Blocked, |rollout| rollout.state).name())
-            .or_default() += 1;
+        if let Some(rollout) = view.get::<RolloutHead>(&key(id.0))?
+            && visible.pipeline(&rollout.pipeline)
+        {
+            *rollouts.entry(rollout.state.name()).or_default() += 1;
+        }
     }
     for state in RolloutState::ALL.into_iter().filter(|state| !state.is_end()) {
         out.add(

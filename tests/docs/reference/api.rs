@@ -48,8 +48,8 @@ pub fn page() -> Vec<String> {
 
 fn operation_blocks(method: &str, path: &str, operation: &Value) -> Vec<String> {
     let mut facts = vec![format!("- Operation: {}", code(text(&operation["operationId"])))];
-    if let Some(role) = operation["x-role"].as_str() {
-        facts.push(format!("- Role: {role}"));
+    if let Some(permission) = operation["x-permission"].as_str() {
+        facts.push(format!("- Permission: `{permission}`"));
     }
     if let Some(body) = operation.get("requestBody") {
         facts.push(format!("- Body: {}", content(body)));

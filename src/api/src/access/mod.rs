@@ -1,6 +1,7 @@
 //! Tokens, secrets, protections and certificates.
 
 pub mod certificate;
+pub mod permission;
 pub mod protection;
 pub mod secret;
 pub mod token;

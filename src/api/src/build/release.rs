@@ -9,7 +9,7 @@ use swell_records::{
 };
 use swell_values::{
     digest::Digest,
-    ids::{PipelineName, ReleaseId, TargetName},
+    ids::{PipelineName, ReleaseId, RolloutId, TargetName},
     image::ImageName,
 };
 use utoipa::{IntoParams, ToSchema};
@@ -206,6 +206,19 @@ pub struct Reader {
     /// cache.
     #[param(value_type = Option<String>)]
     pub peer_key: Option<Digest>,
+}
+
+/// The failure whose output a blob is. Only administrators may leave both parameters out.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BlobQuery {
+    /// Id of the rollout that lists the failure.
+    #[param(value_type = Option<String>)]
+    pub rollout: Option<RolloutId>,
+    /// Name of the target that reports the failure now.
+    #[param(value_type = Option<String>)]
+    pub target: Option<TargetName>,
 }
 
 /// A stored blob.

@@ -49,6 +49,8 @@ pub struct OverviewView {
 pub struct OverviewPipelineView {
     /// Name of the pipeline.
     pub name: String,
+    /// Name of the team that owns the pipeline.
+    pub team: Option<String>,
     /// The pipeline's newest build, in the short form used in lists.
     pub last_build: Option<BuildView>,
     /// The pipeline's deployments, by environment. Each has only the newest entry of its history.

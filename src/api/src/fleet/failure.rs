@@ -31,7 +31,7 @@ pub struct TargetFailureView {
     pub exit: Option<String>,
     /// Result of the last probe.
     pub probe: Option<String>,
-    /// End of the output, at most 4 KiB.
+    /// End of the output, at most 4 KiB. Empty unless the caller may read the output of services.
     pub output: String,
     /// Digest of up to 64 KiB of output, for `/v1/blobs/{digest}`.
     pub output_blob: Option<String>,

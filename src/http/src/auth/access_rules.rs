@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use hyper::Method;
 
 use crate::limits::request_classes::RequestClass;
+use swell_rules::access::Permission;
 use swell_values::principal::Role;
 
 /// The credential that an endpoint requires.
@@ -13,10 +14,12 @@ use swell_values::principal::Role;
 pub enum Needs {
     /// No credential. The response reveals only that a server runs here.
     Nothing,
-    /// A token that allows one of these roles.
+    /// The token or certificate of a machine with one of these roles.
     OneOf(&'static [Role]),
-    /// A viewer's or runner's token to fetch, and a developer's token to push. Git sends the token
-    /// as the password.
+    /// A person or service account with a permission, or one of these machines.
+    Permission { permission: Permission, on: On, machines: &'static [Role] },
+    /// The permission to read the repository, or to push to it. A runner may fetch. Git sends the
+    /// token as the password.
     Git,
     /// A forge's signature. The endpoint verifies it, because the signature covers the body.
     Signature,
@@ -26,14 +29,31 @@ pub enum Needs {
     Certificate,
 }
 
+/// The resource on which a permission is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum On {
+    /// The site. The answer holds nothing that belongs to a team, unless it is for administrators.
+    Site,
+    /// The resource that the path names.
+    Path,
+    /// The `pipeline` of the JSON body, which must be a required field.
+    Body,
+    /// The site, and the handler filters its answer. If the handler does not take `CallerRights`,
+    /// its answer is discarded.
+    Filtered,
+    /// The resource of the command that the handler proposes. The rules check it.
+    Command,
+}
+
 impl Needs {
-    /// The lowest role with which a person may make the request. `None` if the request requires no
-    /// role, or a machine's role.
-    pub fn least_person(self) -> Option<Role> {
-        let Self::OneOf(roles) = self else { return None };
-        [Role::Viewer, Role::Developer, Role::Admin]
-            .into_iter()
-            .find(|person| roles.iter().any(|role| role.is_person() && person.allows(*role)))
+    /// Also admits machines with these roles.
+    pub(crate) const fn or(self, machines: &'static [Role]) -> Self {
+        match self {
+            Self::Permission { permission, on, .. } => {
+                Self::Permission { permission, on, machines }
+            }
+            other => other,
+        }
     }
 }
 
@@ -51,10 +71,16 @@ pub struct Rule {
     pub class: RequestClass,
 }
 
-pub const READ: Needs = Needs::OneOf(&[Role::Viewer]);
-pub const WORK: Needs = Needs::OneOf(&[Role::Developer]);
-pub const ADMIN: Needs = Needs::OneOf(&[Role::Admin]);
-pub const CONTENT: Needs = Needs::OneOf(&[Role::Viewer, Role::Agent]);
+/// Requires a person or a service account with `permission`.
+pub const fn may(permission: Permission, on: On) -> Needs {
+    Needs::Permission { permission, on, machines: &[] }
+}
+
+pub const ACCOUNT: Needs = may(Permission::UseOwnAccount, On::Site);
+pub const SITE: Needs = may(Permission::ReadSite, On::Site);
+pub const FILTERED: Needs = may(Permission::ReadSite, On::Filtered);
+pub const READ: Needs = may(Permission::Read, On::Path);
+pub const ADMIN: Needs = may(Permission::Administer, On::Site);
 
 /// The access rules, by path.
 pub struct Rules(HashMap<String, Vec<Rule>>);
@@ -71,6 +97,7 @@ impl Rules {
 
     /// Returns the rule of an endpoint. `path` is the pattern that the router matched.
     pub fn find(&self, method: &Method, path: &str) -> Option<&Rule> {
-        self.0.get(path)?.iter().find(|rule| rule.method == *method)
+        let method = if method == Method::HEAD { Method::GET } else { method.clone() };
+        self.0.get(path)?.iter().find(|rule| rule.method == method)
     }
 }

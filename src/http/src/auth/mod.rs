@@ -5,5 +5,6 @@ pub mod browser;
 pub mod caller;
 pub mod denials;
 pub mod peer;
+pub mod rights;
 pub mod token_freshness;
 pub mod token_uses;

@@ -1,5 +1,5 @@
-//! Authentication and authorization: the layer that checks a request's token against the access
-//! rule of its endpoint. Requests to an endpoint without a rule are refused.
+//! The layer that authenticates a request, checks that its endpoint is for that kind of sender, and
+//! applies the limits. Requests to an endpoint without a rule are refused.
 
 use std::{
     sync::Arc,
@@ -24,14 +24,16 @@ use crate::{
         browser,
         caller::Caller,
     },
-    enforcement::authentication::{Authenticated, authenticate, line, token_of},
+    enforcement::{
+        authentication::{Authenticated, authenticate, line, token_of},
+        authorization::is_push,
+    },
     input,
     limits::request_classes::{RequestClass, hold},
     problem::Problem,
     reads::consistency,
 };
 use swell_records::{fleet::is_cache, token::Denial};
-use swell_repositories::HostedRepositories;
 use swell_values::principal::{Principal, Role};
 
 /// Passes a request to its endpoint if the endpoint's rule allows it. Aborts the request if the
@@ -42,10 +44,8 @@ pub async fn guard(
     request: Request,
     next: Next,
 ) -> Response {
-    let method =
-        if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
-    let Some(rule) = app.rules.find(&method, matched.as_str()) else {
-        return without_rule(&method, request.uri().path()).into_response();
+    let Some(rule) = app.rules.find(request.method(), matched.as_str()) else {
+        return without_rule(request.method(), request.uri().path()).into_response();
     };
 
     let (head, body) = request.into_parts();
@@ -57,12 +57,10 @@ pub async fn guard(
             tracing::Span::current().record("principal", tracing::field::display(&principal));
             request.extensions_mut().insert(Caller(principal));
         }
-        // git shows the body of an error only if it is plain text.
         Err(problem)
             if problem.status == StatusCode::FORBIDDEN.as_u16() && is_from_git(rule, &request) =>
         {
-            return (StatusCode::FORBIDDEN, format!("{}; {}\n", problem.detail, problem.hint))
-                .into_response();
+            return for_git(&problem);
         }
         Err(problem) => return challenge(rule, problem),
     }
@@ -142,9 +140,9 @@ async fn within(limit: Duration, answer: impl Future<Output = Response>) -> Resp
 
 async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Principal>, Problem> {
     browser::check_origin(&request.headers, &request.uri)?;
-    let needed: &[Role] = match rule.needs {
+    let machines: &[Role] = match rule.needs {
         Needs::Nothing | Needs::Signature => return Ok(None),
-        Needs::OneOf(roles) => roles,
+        Needs::OneOf(machines) | Needs::Permission { machines, .. } => machines,
         Needs::JoinToken | Needs::Certificate => &Role::JOINING,
         Needs::Git => {
             let path = request.uri.path();
@@ -157,42 +155,34 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
                     "write the name of the repository without escapes",
                 ));
             }
-            let sub_path = path.splitn(4, '/').nth(3).unwrap_or_default();
-            if HostedRepositories::is_push(sub_path, request.uri.query()) {
-                &[Role::Developer]
-            } else {
-                &[Role::Viewer, Role::Runner]
-            }
+            if is_push(&request.uri) { &[] } else { &[Role::Runner] }
         }
     };
 
     let sender = authenticate(app, request, rule.needs).await?;
     let role = sender.role;
-    if !needed.iter().any(|needed| role.allows(*needed)) {
-        app.denials.record(sender, Denial::Forbidden, &line(&request.method, &request.uri));
-        let names: Vec<_> = needed.iter().map(|role| role.name()).collect();
-        let action =
-            match (rule.needs, needed, &request.uri.path().split('/').collect::<Vec<_>>()[..]) {
-                (Needs::Git, [Role::Developer], _) => "a push".to_owned(),
-                (_, _, ["", "v1", _, name, verb])
-                    if request.method == Method::POST && !verb.ends_with('s') =>
-                {
-                    format!("to {verb} {name}, a token")
-                }
-                _ => format!("{} {}", request.method, request.uri.path()),
-            };
-        let detail = format!("{action} needs the role {}, and yours is {role}", names.join(" or "));
-        return Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "forbidden",
-            detail,
-            "use a token of that role, or ask an administrator",
-        ));
+    let is_for_people = matches!(rule.needs, Needs::Permission { .. } | Needs::Git);
+    if machines.contains(&role) || (is_for_people && role.is_person()) {
+        return Ok(Some(sender));
     }
-    Ok(Some(sender))
+
+    let line = line(&request.method, &request.uri);
+    app.denials.record(sender, Denial::Forbidden, &line);
+    let mut names: Vec<_> = machines.iter().map(|role| role.name()).collect();
+    if is_for_people {
+        names.insert(0, "of a person");
+    }
+    let detail = format!("{line} needs the role {}, and yours is {role}", names.join(" or "));
+    let hint = "use a token of that role, or ask an administrator";
+    Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, hint))
 }
 
-fn is_from_git(rule: &Rule, request: &Request) -> bool {
+/// Git shows the body of an error only if it is plain text.
+pub(super) fn for_git(problem: &Problem) -> Response {
+    (problem.status_code(), format!("{}; {}\n", problem.detail, problem.hint)).into_response()
+}
+
+pub(super) fn is_from_git(rule: &Rule, request: &Request) -> bool {
     rule.needs == Needs::Git
         && request
             .headers()

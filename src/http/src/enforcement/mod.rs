@@ -3,3 +3,6 @@
 pub mod access;
 pub mod admission;
 pub mod authentication;
+pub mod authorization;
+mod named;
+mod service_output;

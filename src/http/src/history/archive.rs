@@ -26,6 +26,7 @@ use swell_records::{
     rollout::{Rollout, RolloutHead},
     tables::{ReadTables, TablesError, key},
 };
+use swell_rules::access::Rights;
 use swell_values::{event_seq::EventSeq, ids::PipelineName, subject::Subject, units::Timestamp};
 
 /// The error code for a request that has reached its limit on archive reads.
@@ -201,6 +202,7 @@ pub trait Numbered: DeserializeOwned + Send + 'static {
     const KIND: ArchiveKind;
 
     fn number(&self) -> u64;
+    fn pipeline(&self) -> &PipelineName;
 
     fn created_at(&self) -> Timestamp;
 
@@ -213,6 +215,10 @@ impl Numbered for Build {
 
     fn created_at(&self) -> Timestamp {
         self.created_at
+    }
+
+    fn pipeline(&self) -> &PipelineName {
+        &self.pipeline
     }
 
     fn number(&self) -> u64 {
@@ -231,6 +237,10 @@ impl Numbered for Rollout {
         self.created_at
     }
 
+    fn pipeline(&self) -> &PipelineName {
+        &self.pipeline
+    }
+
     fn number(&self) -> u64 {
         self.id.0
     }
@@ -245,11 +255,18 @@ impl Numbered for Rollout {
 /// filter, if it has one in addition to the pipeline.
 pub async fn continued<R: Numbered>(
     app: &App,
+    rights: Arc<Rights>,
     order: &Order,
     limit: usize,
     live: Part<R, u64>,
     keep: Option<impl Fn(&R) -> bool + Send + 'static>,
 ) -> Result<Part<R, u64>, Problem> {
+    if let Order::Number { pipeline: Some(name), .. } = order
+        && !app.read_here(|view| Ok(rights.sees_pipeline(view, name)?))?
+    {
+        return Ok(live);
+    }
+
     let roots = app.read(|view| Ok(roots(view, R::KIND)?)).await?;
     let newest = roots.iter().filter_map(|segment| segment.numbers.max()).max();
     // Usually all archived records are older than those on the page.
@@ -259,7 +276,9 @@ pub async fn continued<R: Numbered>(
 
     // Use a single read: every read costs one block per pipeline among its records, however few
     // records it returns.
-    let count = if keep.is_some() { DECODED_MAX } else { limit };
+    let may_hide =
+        !rights.is_administrator() && matches!(order, Order::Number { pipeline: None, .. });
+    let count = if keep.is_some() || may_hide { DECODED_MAX } else { limit };
     let read = read_or_fewer(count, limit, |count| page::<R>(app, R::KIND, order, count)).await?;
     let read = until_former_pipeline(app, order, read, R::created_at)?;
     let more_below = read.more_after.map(|(_, number)| number);
@@ -267,7 +286,10 @@ pub async fn continued<R: Numbered>(
         let mut items = Vec::new();
         for record in read.records {
             // If a record is also in state, the version in state wins.
-            if keep.as_ref().is_none_or(|keep| keep(&record)) && !record.is_live(view)? {
+            if keep.as_ref().is_none_or(|keep| keep(&record))
+                && rights.sees_pipeline(view, record.pipeline())?
+                && !record.is_live(view)?
+            {
                 items.push(record);
             }
         }

@@ -1,5 +1,7 @@
 //! Reads pages of the event log, forward or backward, from the event store and the archive.
 
+use std::{collections::BTreeSet, sync::Arc};
+
 use axum::Json;
 
 use crate::{
@@ -15,6 +17,7 @@ use crate::{
 use swell_api::event::{EventView, Only};
 use swell_artifacts::segments::events::Wanted;
 use swell_records::event::Event;
+use swell_rules::access::Rights;
 use swell_values::{event_seq::EventSeq, ids::PipelineName, subject::Subject, units::Timestamp};
 
 /// Maximum number of events that one read returns while a page is filled.
@@ -24,8 +27,9 @@ const READ_EVENTS_MAX: usize = 256;
 const DECODED_MAX: usize = 2000;
 
 /// The filters that select the events of a page.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Selection {
+    pub rights: Arc<Rights>,
     pub filter: SubjectFilter,
     pub only: Option<Only>,
     /// Name of a person.
@@ -52,6 +56,14 @@ impl Selection {
 
     fn window(&self) -> (Timestamp, Timestamp) {
         (self.since.unwrap_or(Timestamp(0)), self.until.unwrap_or(Timestamp(u64::MAX)))
+    }
+
+    /// Those of `events` that match the filters, and that the caller may see.
+    fn among(&self, app: &App, events: &[Event]) -> Result<BTreeSet<EventSeq>, Problem> {
+        let matching = events.iter().filter(|event| self.matches(event));
+        // This view is taken after the events were read, so it knows their owners.
+        let hidden = self.rights.hidden_events(&app.node.view(), matching.clone())?;
+        Ok(matching.map(|event| event.seq).filter(|seq| !hidden.contains(seq)).collect())
     }
 
     fn matches(&self, event: &Event) -> bool {
@@ -87,7 +99,8 @@ pub async fn oldest_first(
         let indexed = selection.index();
         let decoded_max = if matches!(indexed, Wanted::All) { DECODED_MAX } else { limit };
         let read = archive::events(app, cursor, indexed, decoded_max).await?;
-        let mut wanted = read.events.into_iter().filter(|event| selection.matches(event));
+        let selected = selection.among(app, &read.events)?;
+        let mut wanted = read.events.into_iter().filter(|event| selected.contains(&event.seq));
         let found: Vec<Event> = wanted.by_ref().take(limit).collect();
         let is_cut = wanted.next().is_some();
         let next = match found.last() {
@@ -102,6 +115,7 @@ pub async fn oldest_first(
         }));
     }
 
+    let reader = app.clone();
     app.read(move |view| {
         let indexed = match selection.index() {
             Wanted::Audited => Some(read_audited(&events, cursor, limit)?),
@@ -114,7 +128,8 @@ pub async fn oldest_first(
             } else {
                 None
             };
-            let wanted = found.into_iter().filter(|event| selection.matches(event));
+            let selected = selection.among(&reader, &found)?;
+            let wanted = found.into_iter().filter(|event| selected.contains(&event.seq));
             return Ok(Json(Page {
                 items: wanted.map(EventView::from).collect(),
                 next,
@@ -127,10 +142,11 @@ pub async fn oldest_first(
         loop {
             let found = read_events(&events, cursor, READ_EVENTS_MAX)?;
             let is_last = found.is_empty();
+            let selected = selection.among(&reader, &found)?;
             for event in found {
                 cursor = event.seq;
                 decoded += 1;
-                if selection.matches(&event) {
+                if selected.contains(&event.seq) {
                     items.push(EventView::from(event));
                 }
                 if items.len() >= limit || decoded >= DECODED_MAX {
@@ -164,12 +180,13 @@ pub async fn newest_first(
             break None;
         }
         decoded += found.len();
+        let selected = selection.among(app, &found)?;
         for event in found {
             if event.at < since {
                 break 'read None;
             }
             before = Some(event.seq);
-            items.extend(selection.matches(&event).then(|| EventView::from(event)));
+            items.extend(selected.contains(&event.seq).then(|| EventView::from(event)));
             if items.len() == limit {
                 break 'read before;
             }

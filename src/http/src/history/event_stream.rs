@@ -2,7 +2,7 @@
 //! never reads the database. A stream that is further behind reads the event store, under a
 //! separate concurrency limit, until it reaches the tail.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
 
@@ -20,10 +20,14 @@ use hyper::StatusCode;
 use swell_artifacts::segments::events::Wanted;
 use swell_projections::event_tail::{EncodedEvent, Read};
 use swell_records::event::Event;
+use swell_rules::access::Rights;
 use swell_values::{event_seq::EventSeq, subject::Subject};
 
 /// Maximum number of events that one read returns.
 const READ_EVENTS_MAX: usize = 256;
+/// How long a stream that is filtered by rights collects new events, so that it reads those rights
+/// only a few times a second.
+const COLLECT_FOR: Duration = Duration::from_millis(150);
 /// Maximum number of subjects in one filter.
 const SUBJECTS_MAX: usize = 32;
 
@@ -99,6 +103,7 @@ pub enum StreamItem {
 /// One client's position in the event log.
 pub struct EventStream {
     app: App,
+    rights: Arc<Rights>,
     share: Arc<Share>,
     /// The newest event when the stream began. Each read of older events counts against the
     /// client's quota as one request, as a page would.
@@ -115,6 +120,7 @@ impl EventStream {
     /// after `after` were deleted.
     pub async fn start(
         app: App,
+        rights: Arc<Rights>,
         share: Arc<Share>,
         after: Option<EventSeq>,
         filter: SubjectFilter,
@@ -125,7 +131,7 @@ impl EventStream {
         let history_end = *app.node.last_event().borrow();
         let cursor = after.unwrap_or(history_end);
         let heartbeat_at = Instant::now() + app.options.heartbeat;
-        let stream = Self { app, share, history_end, filter, cursor, newest, heartbeat_at };
+        let stream = Self { app, rights, share, history_end, filter, cursor, newest, heartbeat_at };
         if stream.read_tail().is_none() {
             let permit = stream.app.events.database_read_permit().await?;
             let events = stream.app.node.events();
@@ -159,6 +165,7 @@ impl EventStream {
                 Some(read) => read,
                 None => self.read_state().await?,
             };
+            let events = self.visible(events).await?;
             let has_advanced = read_up_to.is_some_and(|seq| seq > self.cursor);
             self.cursor = read_up_to.unwrap_or(self.cursor).max(self.cursor);
             if !events.is_empty() {
@@ -169,8 +176,13 @@ impl EventStream {
                 continue;
             }
 
+            // A steady flow of hidden events must not keep the heartbeat from being sent.
+            if Instant::now() >= self.heartbeat_at {
+                return Ok(self.heartbeat());
+            }
             match tokio::time::timeout_at(self.heartbeat_at, self.newest.changed()).await {
-                Ok(Ok(())) => {}
+                Ok(Ok(())) if self.rights.is_administrator() => {}
+                Ok(Ok(())) => tokio::time::sleep(COLLECT_FOR).await,
                 Ok(Err(_)) => {
                     let hint = "follow events at another server, with the same cursor";
                     return Err(Problem::new(
@@ -180,12 +192,31 @@ impl EventStream {
                         hint,
                     ));
                 }
-                Err(_) => {
-                    self.heartbeat_at = Instant::now() + self.app.options.heartbeat;
-                    return Ok(vec![StreamItem::Cursor(self.cursor)]);
-                }
+                Err(_) => return Ok(self.heartbeat()),
             }
         }
+    }
+
+    fn heartbeat(&mut self) -> Vec<StreamItem> {
+        self.heartbeat_at = Instant::now() + self.app.options.heartbeat;
+        vec![StreamItem::Cursor(self.cursor)]
+    }
+
+    /// Keeps the events that the client may see now. Its rights are read after the events, so no
+    /// event that follows a revocation gets through.
+    async fn visible(&self, mut events: Vec<EncodedEvent>) -> Result<Vec<EncodedEvent>, Problem> {
+        if events.is_empty() || self.rights.is_administrator() {
+            return Ok(events);
+        }
+
+        let rights = Arc::clone(&self.rights);
+        let filter = self.app.read(move |view| {
+            let all = events.iter().map(|kept| &*kept.event);
+            let hidden = rights.reload(view)?.hidden_events(view, all)?;
+            events.retain(|kept| !hidden.contains(&kept.event.seq));
+            Ok(events)
+        });
+        filter.await
     }
 
     /// Returns the matching events after the cursor, and the position up to which the tail was

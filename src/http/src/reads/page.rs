@@ -1,9 +1,12 @@
 //! Pagination. The cursor is the key of the last item, so adding or removing items between requests
 //! does not shift the pages.
 
+use std::collections::BTreeMap;
+
 use crate::problem::Problem;
 pub use swell_api::page::Page;
-use swell_records::tables::{Key, ReadTables, Record, Scan, TablesError};
+use swell_records::tables::{Key, KeyPart, ReadTables, Record, Scan, TablesError, key};
+use swell_values::ids::PipelineName;
 
 /// The default page size.
 pub const LIMIT_DEFAULT: usize = 50;
@@ -125,6 +128,87 @@ pub fn collect_indexed<T: ReadTables, I: Record, R>(
     }
 }
 
+/// Like [`collect`], for a list whose cursor is a name. The cursor is always a record on the page,
+/// because that of a hidden record would reveal its name. A request may therefore read the whole
+/// range, so use this only for tables that grow with neither the fleet nor the history.
+pub fn collect_visible<T: ReadTables, R: Record>(
+    tables: &T,
+    mut scan: Scan,
+    limit: usize,
+    mut is_visible: impl FnMut(&R) -> Result<bool, TablesError>,
+) -> Result<(Vec<R>, Option<R>), Problem> {
+    let mut kept: Vec<R> = Vec::new();
+    let mut chunk = limit + 1;
+    loop {
+        let records: Vec<R> = tables.scan(&scan, chunk)?;
+        scan.after = records.get(chunk - 1).map(Record::key);
+        for record in records {
+            if !is_visible(&record)? {
+                continue;
+            }
+            if kept.len() == limit {
+                let last = kept.last().cloned();
+                return Ok((kept, last));
+            }
+            kept.push(record);
+        }
+
+        if scan.after.is_none() {
+            return Ok((kept, None));
+        }
+        chunk = DECODED_MAX;
+    }
+}
+
+/// Like [`collect_indexed`], for several ranges of an index, such as those of a team's pipelines.
+/// They are merged by `position`, which is unique and ascends within each range.
+pub fn collect_merged<T: ReadTables, I: Record, R, P: Ord>(
+    tables: &T,
+    scans: Vec<Scan>,
+    limit: usize,
+    position: impl Fn(&I) -> P,
+    mut find: impl FnMut(&I) -> Result<Option<R>, TablesError>,
+) -> Result<(Vec<R>, Option<I>), Problem> {
+    if let [only] = scans.as_slice() {
+        return collect_indexed(tables, only.clone(), limit, find);
+    }
+
+    let first_of = |scan: Scan| {
+        let first: Option<I> = tables.scan(&scan, 1)?.pop();
+        Ok::<_, TablesError>(first.map(|entry| (position(&entry), (entry, scan))))
+    };
+    let mut heads: BTreeMap<P, (I, Scan)> = BTreeMap::new();
+    for scan in scans {
+        heads.extend(first_of(scan)?);
+    }
+
+    let mut found = Vec::new();
+    let mut decoded = 0;
+    while let Some((_, (entry, scan))) = heads.pop_first() {
+        heads.extend(first_of(scan.after(entry.key()))?);
+        found.extend(find(&entry)?);
+        decoded += 1;
+        if (found.len() >= limit || decoded >= DECODED_MAX) && !heads.is_empty() {
+            return Ok((found, Some(entry)));
+        }
+    }
+    Ok((found, None))
+}
+
+/// For each pipeline, the range of an index by pipeline that follows the key `after` within it.
+pub fn scans_of(pipelines: &[PipelineName], after: Option<KeyPart>) -> Vec<Scan> {
+    let scan_of = |pipeline: &PipelineName| {
+        let prefix = key(pipeline.as_str());
+        scan(prefix.clone(), after.clone().map(|part| prefix.then(part)))
+    };
+    pipelines.iter().map(scan_of).collect()
+}
+
+/// Like [`scans_of`], for the numbers below `before`, highest first.
+pub fn newest_of(pipelines: &[PipelineName], before: Option<u64>) -> Vec<Scan> {
+    scans_of(pipelines, before.map(KeyPart::Number)).into_iter().map(Scan::backwards).collect()
+}
+
 /// A scan of the keys with a prefix, after the key `after`.
 pub fn scan(prefix: Key, after: Option<Key>) -> Scan {
     Scan { prefix, after, backwards: false }
@@ -173,6 +257,17 @@ mod tests {
             }
             assert_eq!(seen, (0..count).filter(|n| n % 2 == 1).collect::<Vec<_>>());
         }
+    }
+
+    #[test]
+    fn cursor_is_never_a_hidden_record() {
+        let tables = tables(2000);
+        let is_visible = |open: &OpenBuild| Ok([3, 900, 1400].contains(&open.build.0));
+
+        let (page, last) = collect_visible(&tables, Scan::all(), 2, is_visible).unwrap();
+        assert_eq!((page.len(), last.unwrap().build.0), (2, 900));
+        let (page, last) = collect_visible(&tables, Scan::all(), 3, is_visible).unwrap();
+        assert_eq!((page.len(), last), (3, None));
     }
 
     /// Tables that count their reads.

@@ -20,11 +20,13 @@ use swell_records::{
     tables::{ReadTables, Scan, key},
 };
 use swell_rules::{
+    access::Rights,
     condition::notices::{bad_end, failed_build, needs_repair},
     fleet::map::FleetMap,
 };
 use swell_values::{
     ids::{PipelineName, RolloutId},
+    subject::Subject,
     units::Timestamp,
 };
 use swell_views::{
@@ -38,7 +40,16 @@ const MAPS_MAX: usize = 64;
 /// This server's cached summaries.
 pub struct Summaries {
     pipelines: Memo<(), AllPipelines>,
-    maps: Memo<Option<PipelineName>, (FleetLayoutView, FleetMapView)>,
+    maps: Memo<MapScope, (FleetLayoutView, FleetMapView)>,
+}
+
+/// The pipelines that a map of the fleet shows. The members of a team share one cached map.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct MapScope {
+    /// The pipeline whose releases are shown.
+    pub pipeline: Option<PipelineName>,
+    /// The pipelines that the caller may read, unless that is all of them.
+    pub only: Option<Vec<PipelineName>>,
 }
 
 /// The names of all pipelines, and all conditions.
@@ -48,12 +59,34 @@ pub struct AllPipelines {
 }
 
 impl AllPipelines {
-    /// The conditions at `now`, the most severe first.
-    pub fn conditions(&self, now: Timestamp) -> impl Iterator<Item = &ConditionView> {
-        self.conditions.iter().filter(move |one| {
-            one.kind.known().is_some_and(|kind| kind.is_current(one.since.map(Timestamp), now))
-        })
+    /// The conditions at `now` that `rights` cover, the most severe first.
+    pub fn conditions(
+        &self,
+        view: &View,
+        rights: &Rights,
+        now: Timestamp,
+    ) -> Result<Vec<&ConditionView>, Problem> {
+        let mut visible = Vec::new();
+        for one in &self.conditions {
+            let is_current =
+                one.kind.known().is_some_and(|kind| kind.is_current(one.since.map(Timestamp), now));
+            if is_current && is_visible(view, rights, one)? {
+                visible.push(one);
+            }
+        }
+        Ok(visible)
     }
+}
+
+fn is_visible(view: &View, rights: &Rights, condition: &ConditionView) -> Result<bool, Problem> {
+    let subject = match &condition.pipeline {
+        Some(name) => name.parse().map(Subject::Pipeline),
+        None => condition.subject.parse(),
+    };
+    Ok(match subject {
+        Ok(subject) => rights.sees(view, &subject)?,
+        Err(_) => rights.is_administrator(),
+    })
 }
 
 impl Default for Summaries {
@@ -83,10 +116,11 @@ impl Summaries {
     pub fn map(
         &self,
         view: &View,
-        pipeline: Option<PipelineName>,
+        scope: MapScope,
     ) -> Result<Arc<(FleetLayoutView, FleetMapView)>, Problem> {
-        let read = || Ok(map::views(FleetMap::of(view, pipeline.as_ref())?));
-        self.maps.get(pipeline.clone(), view.applied(), Duration::ZERO, |_, _| true, read)
+        let read =
+            || Ok(map::views(FleetMap::of(view, scope.pipeline.as_ref(), scope.only.as_deref())?));
+        self.maps.get(scope.clone(), view.applied(), Duration::ZERO, |_, _| true, read)
     }
 }
 

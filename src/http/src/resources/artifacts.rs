@@ -1,5 +1,7 @@
 //! `/v1/artifacts`: the output of builds.
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     body::Body,
@@ -11,7 +13,7 @@ use hyper::{HeaderMap, Method, StatusCode, header::CONTENT_LENGTH};
 
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     enforcement::authentication::token_of,
     input::{At, Params},
     problem::Problem,
@@ -23,11 +25,16 @@ use swell_artifacts::{
     serve::{serve_content, serve_sized},
     store::Stored,
 };
+use swell_raft::View;
 use swell_records::{
+    rejection::Rejection,
     release::{Artifact, ArtifactByPipeline},
     tables::{Key, ReadTables, key},
 };
-use swell_rules::token::{may_download, may_download_for};
+use swell_rules::{
+    access::Rights,
+    token::{may_download, may_download_for},
+};
 use swell_values::{digest::Digest, principal::Role, subject::Subject};
 
 /// Number of hexadecimal digits of a digest.
@@ -41,6 +48,7 @@ const DIGITS: usize = 64;
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<ArtifactFilter>,
 ) -> Result<Json<Page<ArtifactView>>, Problem> {
     let limit = page::limit(query.limit)?;
@@ -61,14 +69,14 @@ pub async fn list(
         // All digests with the prefix sort directly after the prefix itself.
         let from =
             after.map(|digest| digest.hex()).or((!digits.is_empty()).then(|| digits.clone()));
-        let (mut artifacts, mut last) = match pipeline {
-            Some(pipeline) => {
-                let prefix = key(pipeline.as_str());
-                let scan = page::scan(prefix.clone(), from.map(|from| prefix.then(from.as_str())));
+        let (mut artifacts, mut last) = match rights.listed_pipelines(view, pipeline.as_ref())? {
+            Some(pipelines) => {
+                let scans = page::scans_of(&pipelines, from.as_deref().map(Into::into));
+                let position = |listed: &ArtifactByPipeline| listed.digest;
                 let listed = |listed: &ArtifactByPipeline| {
                     view.get::<Artifact>(&key(listed.digest.hex().as_str()))
                 };
-                let (artifacts, last) = page::collect_indexed(view, scan, limit, listed)?;
+                let (artifacts, last) = page::collect_merged(view, scans, limit, position, listed)?;
                 (artifacts, last.map(|listed: ArtifactByPipeline| listed.digest))
             }
             None => {
@@ -98,11 +106,11 @@ pub async fn list(
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(digest): At<Digest>,
 ) -> Result<Answer<ArtifactView>, Problem> {
     app.read(move |view| {
-        let artifact: Artifact =
-            existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
+        let artifact = visible(view, &rights, digest)?;
         Ok(Answer::read(view, artifact.into(), None))
     })
     .await
@@ -120,6 +128,7 @@ pub async fn get(
 )]
 pub async fn content(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(digest): At<Digest>,
     Params(reader): Params<Reader>,
     caller: Caller,
@@ -138,7 +147,7 @@ pub async fn content(
         return Err(busy.retryable());
     }
 
-    let artifact = known(&app, caller, reader, digest).await?;
+    let artifact = known(&app, rights, caller, reader, digest).await?;
     let expected = Stored { digest: artifact.digest, size: artifact.size.0 };
     let answer = serve_sized(&*app.content, expected, &headers, &method).await;
     // The closure holds the lane for as long as the body lives.
@@ -162,13 +171,20 @@ pub async fn content(
 )]
 pub async fn manifest(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(digest): At<Digest>,
     Params(reader): Params<Reader>,
     caller: Caller,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let artifact = known(&app, caller, reader, digest).await?;
+    // A manifest names the pipeline that built these bytes first.
+    let subject = Subject::Artifact(digest);
+    if caller.0.role.is_person() && !app.read_here(|view| Ok(rights.sees(view, &subject)?))? {
+        return Err(Rejection::NotFound(subject).into());
+    }
+
+    let artifact = known(&app, rights, caller, reader, digest).await?;
     Ok(serve(&app, artifact.manifest, &method, &headers).await)
 }
 
@@ -176,13 +192,18 @@ pub async fn manifest(
 /// content store have their own endpoints and roles.
 async fn known(
     app: &App,
+    rights: Arc<Rights>,
     Caller(caller): Caller,
     reader: Reader,
     digest: Digest,
 ) -> Result<Artifact, Problem> {
     let grant = token_of(app, &caller)?.grant;
     app.read(move |view| {
-        let artifact = existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
+        let artifact = if caller.role.is_person() {
+            visible(view, &rights, digest)?
+        } else {
+            stored(view, digest)?
+        };
         let (is_allowed, target) = match (&reader.target, reader.peer_key) {
             (Some(name), Some(key)) => {
                 (may_download_for(view, &grant, name, key, &artifact)?, name.as_str())
@@ -201,6 +222,15 @@ async fn known(
         ))
     })
     .await
+}
+
+fn stored(view: &View, digest: Digest) -> Result<Artifact, Problem> {
+    existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))
+}
+
+fn visible(view: &View, rights: &Rights, digest: Digest) -> Result<Artifact, Problem> {
+    let artifact = rights.visible_artifact(view, stored(view, digest)?)?;
+    artifact.ok_or_else(|| Rejection::NotFound(Subject::Artifact(digest)).into())
 }
 
 /// Responds with the content of `digest`.

@@ -9,10 +9,22 @@ use axum::{
 };
 use hyper::{HeaderMap, Method, StatusCode};
 
-use super::artifacts::serve;
-use crate::{app::App, input::At, problem::Problem};
-use swell_api::build::release::BlobView;
+use super::{artifacts::serve, targets};
+use crate::{
+    app::App,
+    auth::rights::CallerRights,
+    input::{At, Params},
+    problem::Problem,
+};
+use swell_api::build::release::{BlobQuery, BlobView};
 use swell_artifacts::store::{StoreError, read_small, stream_of};
+use swell_raft::View;
+use swell_records::{
+    fleet::{TargetByName, observation::TargetFailure},
+    rollout::Rollout,
+    tables::{ReadTables as _, key},
+};
+use swell_rules::access::{Permission, Resource, Rights};
 use swell_values::digest::Digest;
 
 /// The largest blob, in bytes.
@@ -49,30 +61,72 @@ pub async fn create(
     ))
 }
 
-/// Downloads a blob.
+/// Downloads the output of a failed instance.
 #[utoipa::path(
     get, path = "/v1/blobs/{digest}", operation_id = "getBlob", tag = "artifacts",
-    params(("digest" = String, Path)),
+    params(("digest" = String, Path), BlobQuery),
     responses((status = OK, content_type = "application/octet-stream")),
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(digest): At<Digest>,
+    Params(query): Params<BlobQuery>,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
+    if !app.read(move |view| may_read(view, &rights, &query, digest)).await? {
+        return Err(no_blob(digest));
+    }
+
     // Read the whole blob before responding, because a power failure may have damaged data that was
     // not synced.
     match read_small(&*app.content, digest, BLOB_BYTES_MAX as u64).await {
         Ok(_) => Ok(serve(&app, digest, &method, &headers).await),
         Err(StoreError::NotFound(_) | StoreError::TooLarge(_) | StoreError::Mismatch { .. }) => {
-            Err(Problem::new(
-                StatusCode::NOT_FOUND,
-                "no_content",
-                format!("there is no blob {digest}"),
-                "artifacts are served under `/v1/artifacts`",
-            ))
+            Err(no_blob(digest))
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Knowing a digest is not enough, because the content store holds the objects of all teams.
+fn may_read(
+    view: &View,
+    rights: &Rights,
+    query: &BlobQuery,
+    digest: Digest,
+) -> Result<bool, Problem> {
+    let has_blob = |failure: &TargetFailure| failure.output_blob == Some(digest);
+    let mut deployments = Vec::new();
+
+    if let Some(id) = query.rollout
+        && let Some(rollout) = Rollout::load(view, id)?
+        && rollout.failures.iter().any(|failed| has_blob(&failed.failure))
+    {
+        deployments.push(Resource::deployment(&rollout.environment, &rollout.pipeline));
+    }
+    if let Some(name) = &query.target
+        && let Some(target) = view.get::<TargetByName>(&key(name.as_str()))?
+    {
+        let chunk = targets::visible_chunk(view, rights, target.index)?;
+        for seen in targets::observations(view, chunk, target.index)? {
+            if seen.report.failure.as_ref().is_some_and(has_blob) {
+                deployments
+                    .push(Resource::deployment(&seen.report.environment, &seen.report.pipeline));
+            }
+        }
+    }
+
+    for deployment in &deployments {
+        if rights.allows(view, Permission::ReadOutput, deployment)? {
+            return Ok(true);
+        }
+    }
+    Ok(rights.is_administrator())
+}
+
+fn no_blob(digest: Digest) -> Problem {
+    let hint = "add the failure's `rollout` or `target`; artifacts are under `/v1/artifacts`";
+    Problem::new(StatusCode::NOT_FOUND, "no_content", format!("there is no blob {digest}"), hint)
 }

@@ -1,12 +1,12 @@
 //! `/v1/builds`: builds of commits.
 
-use std::sync::Arc;
+use std::{cmp::Reverse, sync::Arc};
 
 use axum::{Json, extract::State};
 
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     history::archive::{self, Part},
     input::{At, Body, Guards, Params},
     problem::Problem,
@@ -46,6 +46,7 @@ use swell_views::build::{brief_build, full_build};
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<BuildFilter>,
 ) -> Result<Json<Page<BuildView>>, Problem> {
     let limit = page::limit(query.limit)?;
@@ -64,12 +65,16 @@ pub async fn list(
     let order =
         Order::Number { pipeline: pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
     let of_state = state.clone();
+    let reader = Arc::clone(&rights);
     let mut part = app
-        .read(move |view| live(view, pipeline.as_ref(), of_state.as_deref(), before, limit))
+        .read(move |view| {
+            let pipelines = reader.listed_pipelines(view, pipeline.as_ref())?;
+            live(view, pipelines.as_deref(), of_state.as_deref(), before, limit)
+        })
         .await?;
     if !only_open {
         let is_wanted = state.map(|states| move |build: &Build| states.contains(&build.state));
-        part = archive::continued(&app, &order, limit, part, is_wanted).await?;
+        part = archive::continued(&app, rights, &order, limit, part, is_wanted).await?;
     }
 
     app.read(move |view| {
@@ -89,7 +94,7 @@ pub async fn list(
 /// Returns the part of the list that is in state: builds older than `before`, newest first.
 fn live(
     view: &View,
-    pipeline: Option<&PipelineName>,
+    pipelines: Option<&[PipelineName]>,
     states: Option<&[BuildState]>,
     before: Option<BuildId>,
     limit: usize,
@@ -97,22 +102,21 @@ fn live(
     let is_wanted = |state: BuildState| states.is_none_or(|states| states.contains(&state));
     let only_open = states.is_some_and(|states| states.iter().all(|state| !state.is_end()));
     let of = |id: BuildId| view.get::<Build>(&key(id.0));
-    let (items, more_below) = match pipeline {
-        Some(pipeline) if !only_open => {
-            let prefix = key(pipeline.as_str());
-            let after = before.map(|id| prefix.clone().then(id.0));
-            let scan = Scan { prefix, after, backwards: true };
+    let (items, more_below) = match pipelines {
+        Some(pipelines) if !only_open => {
+            let scans = page::newest_of(pipelines, before.map(|id| id.0));
+            let position = |listed: &BuildByPipeline| Reverse(listed.build);
             let found = |listed: &BuildByPipeline| {
                 if is_wanted(listed.state) { of(listed.build) } else { Ok(None) }
             };
-            let (builds, last) = page::collect_indexed(view, scan, limit, found)?;
+            let (builds, last) = page::collect_merged(view, scans, limit, position, found)?;
             (builds, last.map(|listed: BuildByPipeline| listed.build))
         }
         _ => {
             let scan = Scan { after: before.map(|id| key(id.0)), ..Scan::all().backwards() };
             if only_open {
-                let found = |open: &OpenBuild| match pipeline {
-                    Some(pipeline) if open.pipeline != *pipeline => Ok(None),
+                let found = |open: &OpenBuild| match pipelines {
+                    Some(names) if names.binary_search(&open.pipeline).is_err() => Ok(None),
                     _ => Ok(of(open.build)?.filter(|build| is_wanted(build.state))),
                 };
                 let (builds, last) = page::collect_indexed(view, scan, limit, found)?;

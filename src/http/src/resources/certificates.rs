@@ -8,7 +8,7 @@ use hyper::StatusCode;
 
 use crate::{
     app::App,
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     enforcement::authentication::token_of,
     input::{At, Body, Guards, Params},
     problem::Problem,
@@ -39,13 +39,16 @@ const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<Listing>,
 ) -> Result<Json<Page<CertificateView>>, Problem> {
     let limit = page::limit(query.limit)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), query.cursor.as_deref().map(key));
-        let (certificates, last) =
-            page::collect::<_, HostCertificate>(view, scan, limit, |_| true)?;
+        let sees_all = rights.sees_all_teams(view)?;
+        let hosts = rights.visible_hosts(view)?;
+        let is_visible = |one: &HostCertificate| Ok(sees_all || hosts.contains(one.host.as_str()));
+        let (certificates, last) = page::collect_visible(view, scan, limit, is_visible)?;
         let items = certificates
             .into_iter()
             .map(|one| CertificateView::of(one, Timestamp(unix_ms())))
@@ -66,9 +69,17 @@ pub async fn list(
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(host): At<HostName>,
 ) -> Result<Json<CertificateView>, Problem> {
-    app.read(move |view| shown(view, &host)).await
+    app.read(move |view| {
+        let subject = Subject::Certificate(host.to_string());
+        if !rights.sees(view, &subject)? {
+            return Err(Rejection::NotFound(subject).into());
+        }
+        shown(view, &host)
+    })
+    .await
 }
 
 /// Orders a certificate, which the cluster renews from then on. If the host already has a

@@ -11,6 +11,7 @@ use roaring::RoaringBitmap;
 
 use crate::{
     app::{App, existing},
+    auth::rights::CallerRights,
     input::Params,
     problem::Problem,
 };
@@ -22,7 +23,10 @@ use swell_records::{
     rollout::DeploymentByPipeline,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
-use swell_rules::instances::answering_on;
+use swell_rules::{
+    access::{Permission, Resource, Visible},
+    instances::answering_on,
+};
 use swell_values::{
     ids::{PortName, ReleaseId},
     subject::Subject,
@@ -42,20 +46,28 @@ const REPORTS_MAX: u64 = 50_000;
 )]
 pub async fn prometheus(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(filter): Params<DiscoveryFilter>,
 ) -> Result<Json<Vec<ScrapeGroupView>>, Problem> {
-    app.read(move |view| groups(view, &filter, REPORTS_MAX).map(Json)).await
+    app.read(move |view| {
+        if let Some(name) = &filter.pipeline {
+            rights.check(view, Permission::Read, &Resource::Pipeline(name.clone()))?;
+        }
+        groups(view, &rights.visible(view)?, &filter, REPORTS_MAX).map(Json)
+    })
+    .await
 }
 
 fn groups<T: ReadTables>(
     tables: &T,
+    visible: &Visible,
     filter: &DiscoveryFilter,
     reports_max: u64,
 ) -> Result<Vec<ScrapeGroupView>, Problem> {
     let mut releases: BTreeMap<ReleaseId, Option<Release>> = BTreeMap::new();
     let mut groups = Vec::new();
     for (DeploymentByPipeline { pipeline, environment, .. }, targets) in
-        chosen(tables, filter, reports_max)?
+        chosen(tables, visible, filter, reports_max)?
     {
         for index in targets {
             let Some((target, instances)) = answering_on(tables, &pipeline, &environment, index)?
@@ -82,6 +94,7 @@ fn groups<T: ReadTables>(
 /// The deployments that `filter` selects, each with its targets that are not lost.
 fn chosen<T: ReadTables>(
     tables: &T,
+    visible: &Visible,
     filter: &DiscoveryFilter,
     reports_max: u64,
 ) -> Result<Vec<(DeploymentByPipeline, RoaringBitmap)>, Problem> {
@@ -109,7 +122,8 @@ fn chosen<T: ReadTables>(
 
     let mut deployments: Vec<DeploymentByPipeline> = tables.scan(&scan, SCAN_RECORDS_MAX)?;
     deployments.retain(|deployment| {
-        filter.environment.as_ref().is_none_or(|name| deployment.environment == *name)
+        visible.pipeline(&deployment.pipeline)
+            && filter.environment.as_ref().is_none_or(|name| deployment.environment == *name)
     });
 
     let mut chosen = Vec::new();
@@ -191,7 +205,7 @@ mod tests {
         world.ok(world.reports(vec![(world.members().min().unwrap(), report)]));
         let listed = |port: Option<&str>| {
             let filter = DiscoveryFilter { port: port.map(name), ..DiscoveryFilter::default() };
-            let groups = groups(&world.tables, &filter, 2).unwrap();
+            let groups = groups(&world.tables, &Visible::ALL, &filter, 2).unwrap();
             groups
                 .iter()
                 .map(|group| format!("{} {}", group.labels["release"], group.targets[0]))
@@ -201,6 +215,6 @@ mod tests {
         assert_eq!(listed(None), ["shop@2 10.0.0.0:20002", "shop@1 10.0.0.0:20000"]);
         assert_eq!(listed(Some("http")), ["shop@2 10.0.0.0:20001", "shop@1 10.0.0.0:20000"]);
         assert_eq!(listed(Some("metrics")), ["shop@2 10.0.0.0:20002"]);
-        assert!(groups(&world.tables, &DiscoveryFilter::default(), 1).is_err());
+        assert!(groups(&world.tables, &Visible::ALL, &DiscoveryFilter::default(), 1).is_err());
     }
 }

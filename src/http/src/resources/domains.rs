@@ -1,12 +1,14 @@
 //! `/v1/domains`, and the addresses and the maintenance page of a deployment.
 
+use std::sync::Arc;
+
 use axum::{Json, extract::State};
 use hyper::StatusCode;
 
 use super::certificates::authority_of;
 use crate::{
     app::{Answer, App},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -19,7 +21,7 @@ use swell_records::{
     rejection::Rejection,
     tables::ReadTables,
 };
-use swell_rules::domain::addresses::Frontends;
+use swell_rules::{access::Rights, domain::addresses::Frontends};
 use swell_system::clock::unix_ms;
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, PipelineName},
@@ -38,11 +40,12 @@ const NAME_BYTES_MAX: usize = 1024;
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<DomainFilter>,
 ) -> Result<Json<Page<DomainView>>, Problem> {
     let limit = page::limit(query.limit)?;
     app.read(move |view| {
-        let mut domains = Domain::all(view)?;
+        let mut domains = rights.visible_domains(view)?;
         domains.retain(|domain| is_selected(&query, domain));
         domains.sort_by_cached_key(cursor_of);
         let next = (domains.len() > limit).then(|| cursor_of(&domains[limit - 1]));
@@ -76,9 +79,10 @@ fn is_selected(query: &DomainFilter, domain: &Domain) -> bool {
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(name): At<String>,
 ) -> Result<Answer<DomainView>, Problem> {
-    shown(&app, parse_name(&name)?).await
+    shown(&app, rights, parse_name(&name)?).await
 }
 
 /// Adds a domain, which gateways serve at once. Also orders its certificate if the cluster has an
@@ -89,6 +93,7 @@ pub async fn get(
 )]
 pub async fn add(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     caller: Caller,
     guards: Guards,
     Body(body): Body<AddDomain>,
@@ -97,7 +102,8 @@ pub async fn add(
         Some(_) => parse_name(&format!("*.*.{}", body.domain.trim_start_matches("*.")))?,
         None => parse_name(&body.domain)?,
     };
-    let site = Site { name: name.clone(), target: target_of(&app, &body).await? };
+    let site =
+        Site { name: name.clone(), target: target_of(&app, Arc::clone(&rights), &body).await? };
     let certificate = match body.certificate {
         _ if body.no_certificate => CertificateChoice::Never,
         Some(authority) => CertificateChoice::From(authority_of(authority)?),
@@ -106,10 +112,14 @@ pub async fn add(
 
     let new = NewDomain { site, replaces: body.replace, shares: body.share, certificate };
     let outcome = app.propose(caller, guards, DomainAction::Add(Box::new(new))).await?;
-    Ok(shown(&app, name).await?.after(&outcome))
+    Ok(shown(&app, rights, name).await?.after(&outcome))
 }
 
-async fn target_of(app: &App, body: &AddDomain) -> Result<DomainTarget, Problem> {
+async fn target_of(
+    app: &App,
+    rights: Arc<Rights>,
+    body: &AddDomain,
+) -> Result<DomainTarget, Problem> {
     let unclear = || {
         Problem::invalid(
             "a domain needs exactly one target",
@@ -121,7 +131,7 @@ async fn target_of(app: &App, body: &AddDomain) -> Result<DomainTarget, Problem>
         (None, None, Some(environment)) => Ok(DomainTarget::Environment(environment.clone())),
         (None, Some(to), None) => {
             let to = parse_name(to)?;
-            let Site { name, target } = app.read(move |view| find(view, &to)).await?.site;
+            let Site { name, target } = app.read(move |view| find(view, &rights, &to)).await?.site;
             let service = target.service().ok_or_else(unclear)?.clone();
             Ok(DomainTarget::Redirect { to: name, service })
         }
@@ -205,17 +215,22 @@ async fn addresses_of(
     app.read(move |view| Ok(Answer::read(view, addresses_view(view, &deployment)?, None))).await
 }
 
-async fn shown(app: &App, name: DomainName) -> Result<Answer<DomainView>, Problem> {
+async fn shown(
+    app: &App,
+    rights: Arc<Rights>,
+    name: DomainName,
+) -> Result<Answer<DomainView>, Problem> {
     app.read(move |view| {
-        let domain = find(view, &name)?;
+        let domain = find(view, &rights, &name)?;
         let shown = domain_view(view, &Frontends::load(view)?, &domain, Timestamp(unix_ms()))?;
         Ok(Answer::read(view, shown, None))
     })
     .await
 }
 
-fn find(view: &impl ReadTables, name: &DomainName) -> Result<Domain, Problem> {
-    let named = Domain::all(view)?.into_iter().filter(|domain| domain.site.name == *name);
+fn find(view: &impl ReadTables, rights: &Rights, name: &DomainName) -> Result<Domain, Problem> {
+    let named =
+        rights.visible_domains(view)?.into_iter().filter(|domain| domain.site.name == *name);
     let missing = || Rejection::NotFound(Subject::Domain(name.to_string())).into();
     named.min_by_key(Domain::is_kept).ok_or_else(missing)
 }

@@ -6,7 +6,7 @@ use axum::{Json, extract::State};
 
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -106,6 +106,7 @@ fn shown(
 )]
 pub async fn deployments(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(name): At<EnvironmentName>,
     Params(query): Params<Listing>,
 ) -> Result<Json<Page<DeploymentView>>, Problem> {
@@ -117,7 +118,9 @@ pub async fn deployments(
             existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
         let scan =
             page::scan(key(name.as_str()), after.map(|pipeline| deployment_key(&name, &pipeline)));
-        let (deployments, last) = page::collect::<_, Deployment>(view, scan, limit, |_| true)?;
+        let (deployments, last) = page::collect_visible(view, scan, limit, |one: &Deployment| {
+            rights.sees_pipeline(view, &one.pipeline)
+        })?;
         let items = deployment_views(view, deployments, &recent)?;
         Ok(Json(Page {
             items,
@@ -148,33 +151,23 @@ impl FromStr for Position {
 )]
 pub async fn all_deployments(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<DeploymentFilter>,
 ) -> Result<Json<Page<DeploymentView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Position> = page::cursor(&query.cursor)?;
     let recent = app.sessions.recent_traffic(query.pipeline.clone()).await;
     app.read(move |view| {
-        let (deployments, last) = if let Some(pipeline) = query.pipeline {
-            let prefix = key(pipeline.as_str());
-            let after =
-                after.map(|Position(environment, _)| prefix.clone().then(environment.as_str()));
-            let find = |listed: &DeploymentByPipeline| {
-                view.get::<Deployment>(&deployment_key(&listed.environment, &listed.pipeline))
-            };
-            let (deployments, last) =
-                page::collect_indexed(view, page::scan(prefix, after), limit, find)?;
-            (deployments, last.map(|last: DeploymentByPipeline| (last.environment, last.pipeline)))
-        } else {
-            let after = after
-                .map(|Position(environment, pipeline)| deployment_key(&environment, &pipeline));
-            let (deployments, last) =
-                page::collect::<_, Deployment>(view, page::scan(Key::all(), after), limit, |_| {
-                    true
-                })?;
-            (deployments, last.map(|last| (last.environment, last.pipeline)))
+        let after =
+            after.map(|Position(environment, pipeline)| deployment_key(&environment, &pipeline));
+        let (deployments, last) = match rights.listed_pipelines(view, query.pipeline.as_ref())? {
+            Some(pipelines) => page_of_pipelines(view, &pipelines, after.as_ref(), limit)?,
+            None => {
+                page::collect(view, page::scan(Key::all(), after), limit, |_: &Deployment| true)?
+            }
         };
 
-        let next = last.map(|(environment, pipeline)| format!("{environment}/{pipeline}"));
+        let next = last.map(|last| format!("{}/{}", last.environment, last.pipeline));
         Ok(Json(Page {
             items: deployment_views(view, deployments, &recent)?,
             next,
@@ -182,6 +175,30 @@ pub async fn all_deployments(
         }))
     })
     .await
+}
+
+/// A page of the deployments of `pipelines`, and its last item if more follow.
+fn page_of_pipelines(
+    view: &View,
+    pipelines: &[PipelineName],
+    after: Option<&Key>,
+    limit: usize,
+) -> Result<(Vec<Deployment>, Option<Deployment>), Problem> {
+    let mut keys = Vec::new();
+    for scan in page::scans_of(pipelines, None) {
+        view.for_each(scan, |listed: DeploymentByPipeline| {
+            keys.push(deployment_key(&listed.environment, &listed.pipeline));
+        })?;
+    }
+    keys.retain(|key| Some(key) > after);
+    keys.sort();
+
+    let mut deployments: Vec<Deployment> = Vec::new();
+    for key in keys.iter().take(limit) {
+        deployments.extend(view.get::<Deployment>(key)?);
+    }
+    let last = if keys.len() > limit { deployments.last().cloned() } else { None };
+    Ok((deployments, last))
 }
 
 /// Creates an environment.

@@ -22,7 +22,7 @@ use serde_json::json;
 
 use crate::{
     app::App,
-    auth::browser,
+    auth::{browser, rights::CallerRights},
     history::{
         archive,
         event_pages::{Selection, newest_first, oldest_first},
@@ -70,6 +70,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 )]
 pub async fn events(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<EventQuery>,
     Extension(slot): Extension<Slot>,
     Extension(share): Extension<Arc<Share>>,
@@ -105,6 +106,7 @@ pub async fn events(
 
     if upgrade.is_err() && !streams {
         let selection = Selection {
+            rights,
             filter,
             only,
             by,
@@ -131,7 +133,7 @@ pub async fn events(
         ));
     }
 
-    let stream = EventStream::start(app, share, after, filter).await?;
+    let stream = EventStream::start(app, rights, share, after, filter).await?;
     match upgrade {
         Ok(upgrade) => Ok(upgrade
             .protocols([browser::SUBPROTOCOL])

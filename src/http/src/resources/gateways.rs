@@ -5,14 +5,14 @@ use hyper::StatusCode;
 
 use crate::{
     app::App,
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
 };
 use swell_api::{fleet::GatewayView, page::Listing};
 use swell_records::{
-    fleet::{FleetAction, RegisteredGateway},
+    fleet::{FleetAction, RegisteredGateway, ServedServices},
     rejection::Rejection,
     tables::{Key, ReadTables as _, Scan, key},
 };
@@ -25,6 +25,7 @@ use swell_values::subject::Subject;
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<Listing>,
 ) -> Result<Json<Page<GatewayView>>, Problem> {
     let limit = page::limit(query.limit)?;
@@ -32,8 +33,13 @@ pub async fn list(
     app.read(move |view| {
         let scan = page::scan(Key::all(), query.cursor.as_deref().map(key));
         let (gateways, last) = page::collect::<_, RegisteredGateway>(view, scan, limit, |_| true)?;
-        let shown =
-            |gateway: RegisteredGateway| GatewayView::new(connected.contains(&gateway.id), gateway);
+        let visible = rights.visible(view)?;
+        let shown = |mut gateway: RegisteredGateway| {
+            if let ServedServices::Only(services) = &mut gateway.serves {
+                services.retain(|service| visible.pipeline(&service.pipeline));
+            }
+            GatewayView::new(connected.contains(&gateway.id), gateway)
+        };
         Ok(Json(Page {
             items: gateways.into_iter().map(shown).collect(),
             next: last.map(|last| last.id.0),

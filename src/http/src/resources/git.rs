@@ -9,8 +9,14 @@ use axum::{
 use hyper::StatusCode;
 
 use super::attempts;
-use crate::{app::App, auth::caller::Caller, input::At, problem::Problem};
+use crate::{
+    app::App,
+    auth::{caller::Caller, rights::CallerRights},
+    input::At,
+    problem::Problem,
+};
 use swell_repositories::Access;
+use swell_rules::access::{Permission, Resource};
 use swell_values::{
     ids::{IdError, RepositoryName},
     principal::Role,
@@ -19,6 +25,7 @@ use swell_values::{
 /// Serves fetches and pushes. `shop` and `shop.git` are the same repository.
 pub async fn serve(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Caller(caller): Caller,
     At((name, sub_path)): At<(String, String)>,
     request: Request,
@@ -41,8 +48,10 @@ pub async fn serve(
         attempts::check_fetch(&app, &caller, name.clone()).await?;
     }
 
-    // Access follows from the verified role, regardless of how the guard classified the request.
-    let access = if caller.role.allows(Role::Developer) {
+    // Access follows from the decision, regardless of how the guard classified the request.
+    let repository = Resource::Repository(name.clone());
+    let may_push = app.read(move |view| Ok(rights.allows(view, Permission::Push, &repository)?));
+    let access = if may_push.await? {
         Access::Write { pusher: caller }
     } else {
         Access::Read { fetcher: caller }

@@ -3,7 +3,7 @@
 use axum::{Json, extract::State, response::IntoResponse};
 use hyper::{StatusCode, header::CONTENT_TYPE};
 
-use crate::{app::App, input::Params, problem::Problem, scrape};
+use crate::{app::App, auth::rights::CallerRights, input::Params, problem::Problem, scrape};
 use swell_api::cluster::{CheckView, ReadyQuery, ReadyView};
 use swell_artifacts::store::{Level, Usage};
 use swell_records::server::{ServerState, Servers};
@@ -73,12 +73,16 @@ fn free_space(usage: Usage) -> String {
     }
 }
 
-/// Returns metrics for Prometheus (text format 0.0.4).
+/// Returns metrics for Prometheus (text format 0.0.4). Conditions, builds and rollouts are counted
+/// only if the caller may read them.
 #[utoipa::path(
     get, path = "/metrics", operation_id = "getMetrics", tag = "health",
     responses((status = OK, body = String, content_type = "text/plain")),
 )]
-pub async fn figures(State(app): State<App>) -> Result<impl IntoResponse, Problem> {
-    let text = scrape::text(&app).await?;
+pub async fn figures(
+    State(app): State<App>,
+    CallerRights(rights): CallerRights,
+) -> Result<impl IntoResponse, Problem> {
+    let text = scrape::text(&app, rights).await?;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
 }

@@ -37,6 +37,7 @@ pub mod log_lines;
 pub mod logs;
 pub mod members;
 pub mod overview;
+pub mod permissions;
 pub mod pipelines;
 pub mod placements;
 pub mod plans;

@@ -5,7 +5,7 @@ use axum::{Json, extract::State};
 use futures::future::try_join_all;
 
 use super::rollouts;
-use crate::{app::App, input::Params, problem::Problem, reads::page};
+use crate::{app::App, auth::rights::CallerRights, input::Params, problem::Problem, reads::page};
 use swell_api::{
     build::BuildView,
     cluster::overview::{OverviewPipelineView, OverviewQuery, OverviewView},
@@ -20,7 +20,9 @@ use swell_records::{
     pipeline::Pipeline,
     rollout::{OpenRollout, Rollout, RolloutHead, deployments_of},
     tables::{Key, ReadTables, Scan, key},
+    team::Owned,
 };
+use swell_rules::access::Rights;
 use swell_values::ids::PipelineName;
 use swell_views::{
     build::brief_build,
@@ -42,13 +44,15 @@ const MEASURED_MAX: usize = 5;
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(mut query): Params<OverviewQuery>,
 ) -> Result<Json<OverviewView>, Problem> {
     query.search =
         query.search.map(|text| text.trim().to_lowercase()).filter(|text| !text.is_empty());
     let recent = app.sessions.recent_traffic(query.pipeline.clone()).await;
     let reader = app.clone();
-    let (mut overview, heads) = app.read(move |view| read(&reader, view, &query, &recent)).await?;
+    let (mut overview, heads) =
+        app.read(move |view| read(&reader, view, &rights, &query, &recent)).await?;
     let baking = heads
         .iter()
         .zip(&mut overview.rollouts)
@@ -66,26 +70,30 @@ pub async fn get(
 fn read(
     app: &App,
     view: &View,
+    rights: &Rights,
     query: &OverviewQuery,
     recent: &RecentTotals,
 ) -> Result<(OverviewView, Vec<RolloutHead>), Problem> {
     let now = app.node.now();
     let all = app.summaries.pipelines(view, &app.waits, now)?;
-    let (names, next) = page_of_names(view, query, &all.names)?;
-    let conditions: Vec<_> = all
-        .conditions(now)
-        .filter(|one| one.pipeline.as_ref().is_none_or(|name| query.matches(name)))
-        .collect();
+    let listed = rights.listed_pipelines(view, query.pipeline.as_ref())?;
+    let is_selected = |name: &PipelineName| {
+        query.matches(name.as_str())
+            && listed.as_ref().is_none_or(|names| names.binary_search(name).is_ok())
+    };
+    let (names, next) = page_of_names(view, query, listed.as_deref(), &all.names)?;
+    let mut conditions = all.conditions(view, rights, now)?;
+    conditions.retain(|one| one.pipeline.as_ref().is_none_or(|name| query.matches(name)));
 
     let mut open_rollouts = Vec::new();
     let mut open_builds = Vec::new();
     view.for_each(Scan::all(), |open: OpenRollout| {
-        if query.matches(open.pipeline.as_str()) {
+        if is_selected(&open.pipeline) {
             open_rollouts.push(open.rollout);
         }
     })?;
     view.for_each(Scan::all(), |open: OpenBuild| {
-        if query.matches(open.pipeline.as_str()) {
+        if is_selected(&open.pipeline) {
             open_builds.push(open.build.0);
         }
     })?;
@@ -112,7 +120,13 @@ fn read(
             deployments.push(shown);
         }
         let last_build = builds(app, view, newest.iter().map(|listed| listed.build.0))?.pop();
-        pipelines.push(OverviewPipelineView { name: name.to_string(), last_build, deployments });
+        let team = Owned::Pipeline(name.clone()).team(view)?.map(|team| team.to_string());
+        pipelines.push(OverviewPipelineView {
+            name: name.to_string(),
+            team,
+            last_build,
+            deployments,
+        });
     }
     let environments = view.scan::<Environment>(&Scan::all(), page::LIMIT_MAX)?.into_iter();
     let overview = OverviewView {
@@ -128,7 +142,7 @@ fn read(
         pipeline_count: all
             .names
             .iter()
-            .filter(|name| query.matches(name.as_str()))
+            .filter(|name| is_selected(name))
             .count()
             .max(pipelines.len()),
         pipelines,
@@ -145,17 +159,15 @@ fn read(
 fn page_of_names(
     view: &View,
     query: &OverviewQuery,
+    listed: Option<&[PipelineName]>,
     known: &[PipelineName],
 ) -> Result<(Vec<PipelineName>, Option<PipelineName>), Problem> {
     let limit = page::limit(query.limit)?;
     let after = page::cursor::<PipelineName>(&query.cursor)?;
-    let mut names: Vec<PipelineName> = match (&query.pipeline, &query.search) {
+    let mut names: Vec<PipelineName> = match (listed, &query.search) {
         (None, Some(_)) => known.to_vec(),
-        (Some(name), _) => view
-            .get::<Pipeline>(&key(name.as_str()))?
-            .map(|pipeline| pipeline.name)
-            .into_iter()
-            .collect(),
+        (Some([only]), _) if view.get::<Pipeline>(&key(only.as_str()))?.is_none() => Vec::new(),
+        (Some(listed), _) => listed.to_vec(),
         (None, None) => {
             let scan = page::scan(Key::all(), after.as_ref().map(|name| key(name.as_str())));
             view.scan::<Pipeline>(&scan, limit + 1)?

@@ -4,7 +4,7 @@ use axum::{Json, extract::State};
 
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -29,13 +29,16 @@ use swell_views::skipped_push::skipped_pushes;
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<Listing>,
 ) -> Result<Json<Page<PipelineView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<PipelineName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
-        let (pipelines, last) = page::collect::<_, Pipeline>(view, scan, limit, |_| true)?;
+        let (pipelines, last) = page::collect_visible(view, scan, limit, |one: &Pipeline| {
+            rights.sees_pipeline(view, &one.name)
+        })?;
         let items = pipelines.into_iter().map(PipelineView::from).collect();
         Ok(Json(Page {
             items,

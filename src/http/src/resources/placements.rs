@@ -1,12 +1,13 @@
 //! `/v1/placements`: the releases that ran at a past time.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{Json, extract::State};
 
 use super::rollouts;
 use crate::{
     app::{App, existing},
+    auth::rights::CallerRights,
     input::Params,
     problem::Problem,
     reads::page::{self, Page},
@@ -17,7 +18,10 @@ use swell_records::{
     rollout::{Rollout, deployments_of},
     tables::{Key, key},
 };
-use swell_rules::rollout::placement::placement_at;
+use swell_rules::{
+    access::{Permission, Resource, Rights},
+    rollout::placement::placement_at,
+};
 use swell_values::{
     ids::{EnvironmentName, PipelineName, RolloutId},
     subject::Subject,
@@ -38,27 +42,34 @@ const READS: [usize; 11] = [20, 500, 500, 500, 500, 500, 500, 500, 500, 500, 500
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<PlacementQuery>,
 ) -> Result<Json<Page<PlacementView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after = page::cursor::<PipelineName>(&query.cursor)?;
+    if let Some(name) = &query.pipeline {
+        let pipeline = Resource::Pipeline(name.clone());
+        app.read_here(|view| Ok(rights.check(view, Permission::Read, &pipeline)?))?;
+    }
+
+    let reader = Arc::clone(&rights);
     let read = app.read(move |view| match query.pipeline {
         Some(name) => Ok((
             vec![existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?],
             None,
         )),
-        None => page::collect::<_, Pipeline>(
+        None => page::collect_visible(
             view,
             page::scan(Key::all(), after.map(|name| key(name.as_str()))),
             limit,
-            |_| true,
+            |one: &Pipeline| reader.sees_pipeline(view, &one.name),
         ),
     });
 
     let (pipelines, last) = read.await?;
     let mut items = Vec::new();
     for pipeline in pipelines.into_iter().filter(|pipeline| pipeline.created_at.0 <= query.at) {
-        items.extend(of_pipeline(&app, pipeline.name, Timestamp(query.at)).await?);
+        items.extend(of_pipeline(&app, &rights, pipeline.name, Timestamp(query.at)).await?);
     }
 
     Ok(Json(Page {
@@ -70,6 +81,7 @@ pub async fn list(
 
 async fn of_pipeline(
     app: &App,
+    rights: &Arc<Rights>,
     pipeline: PipelineName,
     at: Timestamp,
 ) -> Result<Vec<PlacementView>, Problem> {
@@ -79,7 +91,8 @@ async fn of_pipeline(
     let had_begun = |rollout: &Rollout| rollout.started_at.is_some_and(|started| started <= at);
     let mut before = None;
     for count in READS {
-        let part = rollouts::newest(app, Some(pipeline.clone()), None, None, before, count).await?;
+        let part = rollouts::newest(app, rights, Some(pipeline.clone()), None, None, before, count)
+            .await?;
         for rollout in part.items {
             by_environment.entry(rollout.environment.clone()).or_default().push(rollout);
         }

@@ -1,10 +1,13 @@
 //! `/v1/releases`: releases of pipelines.
 
+use std::sync::Arc;
+
 use axum::{Json, extract::State};
 use hyper::StatusCode;
 
 use crate::{
     app::{Answer, App, existing},
+    auth::rights::CallerRights,
     history::archive::{self, Part},
     input::{At, Params},
     problem::Problem,
@@ -28,6 +31,9 @@ use swell_values::{
     subject::Subject,
 };
 
+/// Maximum number of pipelines that are read one by one for a page.
+const PIPELINES_MAX: usize = 20;
+
 /// Lists releases, newest first within each pipeline, without their pipeline files. The list
 /// includes archived releases.
 #[utoipa::path(
@@ -37,11 +43,67 @@ use swell_values::{
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<ReleaseFilter>,
 ) -> Result<Json<Page<ReleaseView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let before: Option<ReleaseId> = page::cursor(&query.cursor)?;
-    let order = match &query.pipeline {
+
+    let reader = Arc::clone(&rights);
+    let wanted = query.pipeline;
+    let listed = app.read(move |view| Ok(reader.listed_pipelines(view, wanted.as_ref())?));
+    let Part { items: releases, more_below: last } = match listed.await? {
+        Some(pipelines) => newest_of_each(&app, pipelines, before, limit).await?,
+        None => newest(&app, None, before, limit).await?,
+    };
+
+    app.read(move |view| {
+        let mut items = Vec::new();
+        for release in &releases {
+            if rights.sees_pipeline(view, &release.id.pipeline)? {
+                items.push(ReleaseView::brief(release));
+            }
+        }
+        Ok(Json(Page { items, next: last.map(|last| last.to_string()), as_of: view.applied() }))
+    })
+    .await
+}
+
+/// Reads the releases of one pipeline after another, until the page is full.
+async fn newest_of_each(
+    app: &App,
+    mut pipelines: Vec<PipelineName>,
+    mut before: Option<ReleaseId>,
+    limit: usize,
+) -> Result<Part<Release, ReleaseId>, Problem> {
+    pipelines.retain(|name| before.as_ref().is_none_or(|before| *name <= before.pipeline));
+
+    let mut items = Vec::new();
+    let mut read = 0;
+    while let Some(pipeline) = pipelines.pop() {
+        let before = before.take_if(|before| before.pipeline == pipeline);
+        let part = newest(app, Some(pipeline.clone()), before, limit - items.len()).await?;
+        items.extend(part.items);
+        read += 1;
+
+        if part.more_below.is_some() {
+            return Ok(Part { items, more_below: part.more_below });
+        }
+        if (items.len() >= limit || read == PIPELINES_MAX) && !pipelines.is_empty() {
+            return Ok(Part { items, more_below: Some(ReleaseId { pipeline, number: 1 }) });
+        }
+    }
+    Ok(Part { items, more_below: None })
+}
+
+/// Reads the releases of one pipeline or of all, from state and the archive.
+async fn newest(
+    app: &App,
+    pipeline: Option<PipelineName>,
+    before: Option<ReleaseId>,
+    limit: usize,
+) -> Result<Part<Release, ReleaseId>, Problem> {
+    let order = match &pipeline {
         Some(pipeline) => {
             let before = before.as_ref().map_or(u64::MAX, |id| id.number);
             Order::Number { pipeline: Some(pipeline.clone()), before }
@@ -52,7 +114,7 @@ pub async fn list(
     };
 
     let live = app.read(move |view| {
-        let prefix = query.pipeline.map_or_else(Key::all, |pipeline| key(pipeline.as_str()));
+        let prefix = pipeline.map_or_else(Key::all, |pipeline| key(pipeline.as_str()));
         let scan = Scan { prefix, after: before.map(|id| release_key(&id)), backwards: true };
         let (items, last) = page::collect::<_, Release>(view, scan, limit, |_| true)?;
         let has_archive = !archive::roots(view, ArchiveKind::Releases)?.is_empty();
@@ -61,9 +123,8 @@ pub async fn list(
     let (live, has_archive) = live.await?;
 
     let part = if has_archive && !is_gapless(&live, &order) {
-        let read = archive::page::<Release>(&app, ArchiveKind::Releases, &order, limit).await?;
-        let read =
-            archive::until_former_pipeline(&app, &order, read, |release| release.created_at)?;
+        let read = archive::page::<Release>(app, ArchiveKind::Releases, &order, limit).await?;
+        let read = archive::until_former_pipeline(app, &order, read, |release| release.created_at)?;
         let more_below = read.more_after.map(|(pipeline, number)| ReleaseId { pipeline, number });
         archive::merge(live, Part { items: read.records, more_below }, limit, |release| {
             release.id.clone()
@@ -71,13 +132,7 @@ pub async fn list(
     } else {
         live
     };
-
-    app.read(move |view| {
-        let Part { items: releases, more_below: last } = part;
-        let items = releases.iter().map(ReleaseView::brief).collect();
-        Ok(Json(Page { items, next: last.map(|last| last.to_string()), as_of: view.applied() }))
-    })
-    .await
+    Ok(part)
 }
 
 /// Whether the page of one pipeline's releases from state has no gaps in its numbers, so that the

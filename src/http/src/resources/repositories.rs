@@ -4,7 +4,7 @@ use axum::{Json, extract::State};
 
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -30,13 +30,17 @@ const REFS_SHOWN_MAX: usize = 1000;
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<Listing>,
 ) -> Result<Json<Page<RepositoryView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<RepositoryName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
-        let (repositories, last) = page::collect::<_, Repository>(view, scan, limit, |_| true)?;
+        let visible = rights.visible(view)?;
+        let (repositories, last) = page::collect_visible(view, scan, limit, |one: &Repository| {
+            Ok(visible.repository(&one.name))
+        })?;
         let items = repositories
             .into_iter()
             .map(|repository| RepositoryView::new(repository, Vec::new()))

@@ -1,6 +1,6 @@
 //! `/v1/rollouts`: deploys of releases to environments.
 
-use std::sync::Arc;
+use std::{cmp::Reverse, sync::Arc};
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
@@ -8,7 +8,7 @@ use hyper::StatusCode;
 use super::releases;
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     history::archive::{self, Part},
     input::{At, Body, Guards, Params},
     problem::Problem,
@@ -39,6 +39,7 @@ use swell_records::{
     tables::{ReadTables, Scan, TablesError, key},
 };
 use swell_rules::{
+    access::Rights,
     detachment::check_attached,
     rollout::{
         checks,
@@ -62,6 +63,7 @@ use swell_wire::routing::traffic::TrialKey;
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<RolloutFilter>,
 ) -> Result<Json<Page<RolloutView>>, Problem> {
     let limit = page::limit(query.limit)?;
@@ -81,7 +83,7 @@ pub async fn list(
         .transpose()?;
 
     let Part { items: rollouts, more_below: last } =
-        newest(&app, query.pipeline, query.environment, states, before, limit).await?;
+        newest(&app, &rights, query.pipeline, query.environment, states, before, limit).await?;
     let waits = Arc::clone(&app.waits);
     app.read(move |view| {
         let items = rollouts
@@ -113,6 +115,7 @@ pub fn listed(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutVi
 /// archive. They come newest first and without their targets.
 pub async fn newest(
     app: &App,
+    rights: &Arc<Rights>,
     pipeline: Option<PipelineName>,
     in_environment: Option<EnvironmentName>,
     states: Option<Vec<RolloutState>>,
@@ -135,18 +138,19 @@ pub async fn newest(
     };
 
     let is_wanted = wanted.clone();
+    let reader = Arc::clone(rights);
     let live = app.read(move |view| {
+        let pipelines = reader.listed_pipelines(view, pipeline.as_ref())?;
         let (heads, more_below) = if only_open {
-            open_rollouts(view, pipeline.as_ref(), before, limit, is_wanted)?
-        } else if let Some(pipeline) = pipeline {
-            let prefix = key(pipeline.as_str());
-            let after = before.map(|id| prefix.clone().then(id.0));
+            open_rollouts(view, pipelines.as_deref(), before, limit, is_wanted)?
+        } else if let Some(pipelines) = pipelines {
+            let scans = page::newest_of(&pipelines, before.map(|id| id.0));
+            let position = |listed: &RolloutByPipeline| Reverse(listed.rollout);
             let head = |listed: &RolloutByPipeline| match &in_environment {
                 Some(environment) if listed.environment != *environment => Ok(None),
                 _ => Ok(view.get::<RolloutHead>(&key(listed.rollout.0))?.filter(&is_wanted)),
             };
-            let (heads, last) =
-                page::collect_indexed(view, Scan { prefix, after, backwards: true }, limit, head)?;
+            let (heads, last) = page::collect_merged(view, scans, limit, position, head)?;
             (heads, last.map(|listed: RolloutByPipeline| listed.rollout))
         } else {
             let scan = Scan { after: before.map(|id| key(id.0)), ..Scan::all().backwards() };
@@ -168,6 +172,7 @@ pub async fn newest(
 
     archive::continued(
         app,
+        Arc::clone(rights),
         &order,
         limit,
         part,
@@ -177,17 +182,18 @@ pub async fn newest(
 }
 
 /// Returns a page of open rollouts, newest first. Their index is ordered by pipeline, so this scans
-/// all open rollouts, or all those of `pipeline`. There are few of them.
+/// all open rollouts, or all those of `pipelines`. There are few of them.
 fn open_rollouts(
     view: &View,
-    pipeline: Option<&PipelineName>,
+    pipelines: Option<&[PipelineName]>,
     before: Option<RolloutId>,
     limit: usize,
     wanted: impl Fn(&RolloutHead) -> bool,
 ) -> Result<(Vec<RolloutHead>, Option<RolloutId>), TablesError> {
     let mut ids: Vec<RolloutId> = Vec::new();
-    let scan = pipeline.map_or_else(Scan::all, |pipeline| Scan::prefix(key(pipeline.as_str())));
-    view.for_each(scan, |open: OpenRollout| ids.push(open.rollout))?;
+    for scan in pipelines.map_or_else(|| vec![Scan::all()], |names| page::scans_of(names, None)) {
+        view.for_each(scan, |open: OpenRollout| ids.push(open.rollout))?;
+    }
     ids.retain(|id| before.is_none_or(|before| *id < before));
     ids.sort_by(|a, b| b.cmp(a));
 

@@ -1,13 +1,13 @@
 //! `/v1/runners`: the machines that run builds.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
 
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -23,6 +23,7 @@ use swell_records::{
     rejection::Rejection,
     tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
+use swell_rules::access::Rights;
 use swell_values::{ids::RunnerName, subject::Subject};
 
 /// Lists runners by name, with the builds that run there.
@@ -32,6 +33,7 @@ use swell_values::{ids::RunnerName, subject::Subject};
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<Listing>,
 ) -> Result<Json<Page<RunnerView>>, Problem> {
     let limit = page::limit(query.limit)?;
@@ -42,7 +44,7 @@ pub async fn list(
         let (runners, last) = page::collect::<_, Runner>(view, scan, limit, |_| true)?;
         let items = runners
             .into_iter()
-            .map(|runner| with_builds(view, runner, &available))
+            .map(|runner| with_builds(view, &rights, runner, &available))
             .collect::<Result<_, Problem>>()?;
         Ok(Json(Page {
             items,
@@ -55,17 +57,22 @@ pub async fn list(
 
 fn with_builds(
     view: &View,
+    rights: &Rights,
     runner: Runner,
     available: &BTreeSet<RunnerName>,
 ) -> Result<RunnerView, Problem> {
     let live: Vec<LiveAttempt> =
         view.scan(&Scan::prefix(key(runner.name.as_str())), SCAN_RECORDS_MAX)?;
     let is_available = available.contains(&runner.name);
-    Ok(RunnerView::new(
-        runner,
-        live.into_iter().map(|live| live.build.to_string()).collect(),
-        is_available,
-    ))
+    let all = live.iter().map(|live| live.build.to_string()).collect();
+
+    let mut builds = Vec::new();
+    for LiveAttempt { build, .. } in live {
+        if rights.sees(view, &Subject::Build(build))? {
+            builds.push(build.to_string());
+        }
+    }
+    Ok(RunnerView { builds, ..RunnerView::new(runner, all, is_available) })
 }
 
 /// Shows a runner with the builds that run there.
@@ -75,16 +82,21 @@ fn with_builds(
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(name): At<RunnerName>,
 ) -> Result<Answer<RunnerView>, Problem> {
-    shown(&app, name).await
+    shown(&app, rights, name).await
 }
 
-async fn shown(app: &App, name: RunnerName) -> Result<Answer<RunnerView>, Problem> {
+async fn shown(
+    app: &App,
+    rights: Arc<Rights>,
+    name: RunnerName,
+) -> Result<Answer<RunnerView>, Problem> {
     let available = app.sessions.available_runners();
     app.read(move |view| {
         let runner = existing(view, &key(name.as_str()), || Subject::Runner(name.clone()))?;
-        Ok(Answer::read(view, with_builds(view, runner, &available)?, None))
+        Ok(Answer::read(view, with_builds(view, &rights, runner, &available)?, None))
     })
     .await
 }
@@ -96,6 +108,7 @@ async fn shown(app: &App, name: RunnerName) -> Result<Answer<RunnerView>, Proble
 )]
 pub async fn edit(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     caller: Caller,
     guards: Guards,
     At(name): At<RunnerName>,
@@ -108,7 +121,7 @@ pub async fn edit(
             FleetAction::EditRunner { name: name.clone(), labels, is_drained: drained },
         )
         .await?;
-    Ok(shown(&app, name).await?.after(&outcome))
+    Ok(shown(&app, rights, name).await?.after(&outcome))
 }
 
 /// Removes a stopped runner. Unless its token is revoked, the runner can connect again, and then

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     app::{App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Params},
     problem::Problem,
     streams::log_merge::MergedLog,
@@ -32,7 +32,10 @@ use swell_records::{
     rollout::Deployment,
     tables::{ReadTables, key},
 };
-use swell_rules::health::DeploymentHealth;
+use swell_rules::{
+    access::{Permission, Resource},
+    health::DeploymentHealth,
+};
 use swell_values::{
     ids::{PipelineName, ServiceName},
     subject::Subject,
@@ -57,6 +60,7 @@ const PAGE_BYTES_MAX: usize = 4 * LOG_PAGE_BYTES;
 )]
 pub async fn read(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     caller: Caller,
     At(pipeline): At<PipelineName>,
     Params(query): Params<ServiceLogQuery>,
@@ -70,6 +74,9 @@ pub async fn read(
     let follow = query.follow;
     let environment = query.environment.clone();
     let deployment = app.read(move |view| chosen_deployment(view, &pipeline, environment)).await?;
+    let chosen = Resource::Deployment(deployment.id());
+    app.read_here(|view| Ok(rights.check(view, Permission::ReadOutput, &chosen)?))?;
+
     let reader = app.log_relay.reader(caller.0.to_string(), deployment.id(), query.service.clone());
 
     let reader = reader.ok_or_else(|| {

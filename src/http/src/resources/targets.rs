@@ -1,13 +1,16 @@
 //! `/v1/targets`: the machines that releases run on.
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
 
 use axum::{Json, extract::State};
 use roaring::RoaringBitmap;
 
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -27,6 +30,7 @@ use swell_records::{
     pipeline::Pipeline,
     tables::{Key, ReadTables, key},
 };
+use swell_rules::access::Rights;
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, TargetName},
     subject::Subject,
@@ -39,6 +43,7 @@ use swell_values::{
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<TargetFilter>,
 ) -> Result<Json<Page<TargetView>>, Problem> {
     let limit = page::limit(query.limit)?;
@@ -86,7 +91,7 @@ pub async fn list(
         for target in targets {
             let chunk = match chunks.entry(chunk_of(target.index)) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(ChunkRecords::of(view, target.index)?),
+                Entry::Vacant(new) => new.insert(visible_chunk(view, &rights, target.index)?),
             };
             items.push(TargetView::brief(target, &connected, chunk));
         }
@@ -126,38 +131,70 @@ fn members(
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(name): At<TargetName>,
 ) -> Result<Answer<TargetView>, Problem> {
-    shown(&app, name).await
+    shown(&app, rights, name).await
 }
 
-async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Problem> {
+async fn shown(
+    app: &App,
+    rights: Arc<Rights>,
+    name: TargetName,
+) -> Result<Answer<TargetView>, Problem> {
     app.read(move |view| {
         let by_name: TargetByName =
             existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
         let target: Target = existing(view, &key(by_name.index), || Subject::Target(name.clone()))?;
         let revision = target.revision;
         let index = target.index;
-        let chunk = ChunkRecords::of(view, index)?;
+        let chunk = visible_chunk(view, &rights, index)?;
         let mut shown = TargetView::brief(target, &connected_of(view, &[index].into())?, &chunk);
-        for ObservedTargets { pipeline, environment, .. } in
-            chunk.observed.into_iter().filter(|observed| observed.releases.get(index).is_some())
-        {
-            // An agent may report on a pipeline that this cluster never had.
-            if view.get::<Pipeline>(&key(pipeline.as_str()))?.is_some() {
-                let deployment = DeploymentId { pipeline, environment };
-                let observed: Option<Observation> =
-                    view.get(&observation_key(&deployment, index))?;
-                let has_environment =
-                    view.get::<Environment>(&key(deployment.environment.as_str()))?.is_some();
-                let observed =
-                    observed.filter(|seen| has_environment || !seen.report.instances.is_empty());
-                shown.observations.extend(observed.map(ObservationView::from));
-            }
-        }
+        shown
+            .observations
+            .extend(observations(view, chunk, index)?.into_iter().map(ObservationView::from));
         Ok(Answer::read(view, shown, Some(revision)))
     })
     .await
+}
+
+/// The records of the chunk of `target`, without the deployments that `rights` do not cover.
+pub(super) fn visible_chunk(
+    view: &View,
+    rights: &Rights,
+    target: u32,
+) -> Result<ChunkRecords, Problem> {
+    let mut chunk = ChunkRecords::of(view, target)?;
+    for observed in std::mem::take(&mut chunk.observed) {
+        if rights.sees_pipeline(view, &observed.pipeline)? {
+            chunk.observed.push(observed);
+        }
+    }
+    Ok(chunk)
+}
+
+/// The last reports of the target `index` on the deployments in `chunk`.
+pub(super) fn observations(
+    view: &View,
+    chunk: ChunkRecords,
+    index: u32,
+) -> Result<Vec<Observation>, Problem> {
+    let mut found = Vec::new();
+    for ObservedTargets { pipeline, environment, .. } in
+        chunk.observed.into_iter().filter(|observed| observed.releases.get(index).is_some())
+    {
+        // An agent may report on a pipeline that this cluster never had.
+        if view.get::<Pipeline>(&key(pipeline.as_str()))?.is_some() {
+            let deployment = DeploymentId { pipeline, environment };
+            let observed: Option<Observation> = view.get(&observation_key(&deployment, index))?;
+            let has_environment =
+                view.get::<Environment>(&key(deployment.environment.as_str()))?.is_some();
+            let observed =
+                observed.filter(|seen| has_environment || !seen.report.instances.is_empty());
+            found.extend(observed);
+        }
+    }
+    Ok(found)
 }
 
 /// Excludes a target from rollouts, and from the traffic of gateways while other targets serve.
@@ -169,6 +206,7 @@ async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Proble
 )]
 pub async fn cordon(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     caller: Caller,
     guards: Guards,
     At(name): At<TargetName>,
@@ -182,7 +220,7 @@ pub async fn cordon(
     }
     let outcome =
         app.propose(caller, guards, FleetAction::Cordon { name: name.clone(), why }).await?;
-    Ok(shown(&app, name).await?.after(&outcome))
+    Ok(shown(&app, rights, name).await?.after(&outcome))
 }
 
 /// Returns a cordoned target to rollouts and traffic, and a drained target to its environments.
@@ -193,10 +231,11 @@ pub async fn cordon(
 )]
 pub async fn uncordon(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     caller: Caller,
     guards: Guards,
     At(name): At<TargetName>,
 ) -> Result<Answer<TargetView>, Problem> {
     let outcome = app.propose(caller, guards, FleetAction::Uncordon { name: name.clone() }).await?;
-    Ok(shown(&app, name).await?.after(&outcome))
+    Ok(shown(&app, rights, name).await?.after(&outcome))
 }

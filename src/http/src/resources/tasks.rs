@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use super::rollbacks::chosen_deployment;
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page,
@@ -27,7 +27,6 @@ use swell_records::{
 };
 use swell_values::{
     ids::{DeploymentId, PipelineName, TaskId},
-    principal::Role,
     subject::Subject,
 };
 use swell_views::task::task_view;
@@ -190,13 +189,14 @@ pub async fn resolve(
 )]
 pub async fn output(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Caller(by): Caller,
     At(id): At<TaskId>,
     Params(OutputQuery { offset }): Params<OutputQuery>,
 ) -> Result<Json<TaskOutputView>, Problem> {
     let run = load(&app, id)?;
     if matches!(run.trigger, Trigger::Manual { .. })
-        && by.role != Role::Admin
+        && !rights.is_administrator()
         && by.name != run.by.name
     {
         return Err(not_own(&run, "and admins may read its output"));

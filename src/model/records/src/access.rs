@@ -59,7 +59,7 @@ permissions! {
     RollBack, "roll-back", "roll back to the previous good release";
     RollBackFurther, "roll-back-further", "roll back to an older release";
     DeployFirst, "deploy-first", "deploy a pipeline for the first time";
-    Resume, "resume", "resume a rollout that someone else paused";
+    Resume, "resume", "resume a rollout";
     StopRollback, "stop-rollback", "pause or abort someone else's rollback";
     SkipGate, "skip-gate", "skip a bake or a gate";
     LiftHold, "lift-hold", "lift a hold";

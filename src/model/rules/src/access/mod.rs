@@ -3,11 +3,13 @@
 //!
 //! - `decision`: the one pure function
 //! - `rights`, `resource`: read its inputs from state
+//! - `subjects`: its answers for subjects, events and artifacts
 //! - `visible`: its answers for all pipelines and repositories at once, for lists
 
 mod decision;
 mod resource;
 mod rights;
+mod subjects;
 mod visible;
 
 pub use swell_records::access::{Lack, Permission};

@@ -37,6 +37,11 @@ impl Rights {
         Ok(Self(Holder { role: principal.role, name: principal.name.clone(), grants }))
     }
 
+    /// Reads the rights of the same principal from newer state.
+    pub fn reload<T: ReadTables>(&self, tables: &T) -> Result<Self, TablesError> {
+        Self::load(tables, &Principal::new(self.0.role, self.0.name.as_str()))
+    }
+
     /// The grants that apply to the principal.
     pub fn grants(&self) -> &[Grant] {
         &self.0.grants

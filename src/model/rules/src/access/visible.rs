@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use swell_records::{
     access::Permission,
-    tables::{ReadTables, Scan, TablesError},
+    pipeline::Pipeline,
+    tables::{ReadTables, Scan, TablesError, key},
     team::{Owned, Ownership, Scope},
 };
 use swell_values::ids::{PipelineName, RepositoryName, TeamName};
@@ -64,6 +65,28 @@ impl Visible {
     /// Whether the principal may read the repository.
     pub fn repository(&self, name: &RepositoryName) -> bool {
         self.contains(&Owned::Repository(name.clone()))
+    }
+
+    /// The names of the pipelines that exist and that the principal may read, in their order.
+    pub(super) fn existing_pipelines<T: ReadTables>(
+        &self,
+        tables: &T,
+    ) -> Result<Vec<PipelineName>, TablesError> {
+        let mut names = Vec::new();
+        if self.sees_default_team {
+            tables.for_each(Scan::all(), |pipeline: Pipeline| names.push(pipeline.name))?;
+            names.retain(|name| self.pipeline(name));
+            return Ok(names);
+        }
+
+        for owned in &self.exceptions {
+            if let Owned::Pipeline(name) = owned
+                && tables.get::<Pipeline>(&key(name.as_str()))?.is_some()
+            {
+                names.push(name.clone());
+            }
+        }
+        Ok(names)
     }
 
     fn contains(&self, owned: &Owned) -> bool {

@@ -94,9 +94,7 @@ impl<T: ReadTables> Proposer<'_, T> {
             RolloutAction::Pause { rollout, .. } => self.stop(Permission::Pause, *rollout),
             RolloutAction::Abort { rollout, .. } => self.stop(Permission::Abort, *rollout),
             RolloutAction::Resume { rollout } => {
-                let head = self.head(*rollout)?;
-                let is_own = head.paused.as_ref().is_some_and(|pause| self.is(&pause.by));
-                self.may_steer(if is_own { Permission::Pause } else { Permission::Resume }, &head)
+                self.may_steer(Permission::Resume, &self.head(*rollout)?)
             }
             RolloutAction::Promote { rollout, .. } | RolloutAction::SkipBakes { rollout, .. } => {
                 self.may_steer(Permission::SkipGate, &self.head(*rollout)?)

@@ -3,7 +3,10 @@
 use swell_records::{
     build::{Build, BuildAction},
     image::ImageAction,
-    pipeline::{Pipeline, PipelineAction, PipelineEdit, SchedulingEdit, Source, SourceAccessEdit},
+    pipeline::{
+        Pipeline, PipelineAction, PipelineEdit, Source, SourceAccessEdit,
+        scheduling::SchedulingEdit,
+    },
     repository::RepositoryAction,
     secret::SecretAction,
     tables::{ReadTables, key},

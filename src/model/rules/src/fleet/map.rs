@@ -58,13 +58,15 @@ pub struct FleetMap {
 }
 
 impl FleetMap {
-    /// Reads the map of one pipeline, or of all.
+    /// Reads the map of one pipeline, or of all. With `only`, which is sorted, a map of all
+    /// pipelines leaves the others out.
     ///
     /// # Errors
     /// When state cannot be read.
     pub fn of<T: ReadTables>(
         tables: &T,
         pipeline: Option<&PipelineName>,
+        only: Option<&[PipelineName]>,
     ) -> Result<Self, TablesError> {
         let mut map = Self::default();
         let connected = connected(tables)?;
@@ -79,6 +81,10 @@ impl FleetMap {
             let connected = TargetChunk::of(&connected, chunk);
             let mut by_health: BTreeMap<TargetHealth, TargetChunk> = BTreeMap::new();
             let add = |observed: ObservedTargets| {
+                if only.is_some_and(|only| only.binary_search(&observed.pipeline).is_err()) {
+                    return;
+                }
+
                 let running = (observed.releases.targets() - observed.releases.with(&None)) & all;
                 for (health, targets) in TargetHealth::split(&observed, running, connected) {
                     *by_health.entry(health).or_default() |= targets;

@@ -122,11 +122,14 @@ fn approval_needs_another_person_and_belongs_to_one_rollout() {
         ("approval", Err("own_release"))
     );
     assert_eq!(
-        world.refused(RolloutAction::Promote {
-            rollout: first,
-            force: true,
-            why: Some("now".into())
-        }),
+        world
+            .by(
+                Role::Admin,
+                "root",
+                RolloutAction::Promote { rollout: first, force: true, why: Some("now".into()) }
+            )
+            .unwrap_err()
+            .code(),
         "not_approved"
     );
     assert_eq!(world.refused(world.plan(first)), "plan_outdated");
@@ -166,7 +169,9 @@ fn developer_gets_nothing_past_the_policy() {
     let (mut world, file) = world(approval());
     let (never_ran, _) = staged(&mut world, 1, &file);
     let stable = live(&mut world, 2, &file);
-    assert_eq!(world.refused(create(&never_ran, Purpose::Rollback, false)), "never_ran");
+    let back = create(&never_ran, Purpose::Rollback, false);
+    assert_eq!(world.refused(back.clone()), "not_operator");
+    assert_eq!(world.by(Role::Admin, "root", back).unwrap_err().code(), "never_ran");
     assert_eq!(world.refused(reconfigure(&stable, &file)), "branch_not_allowed");
 
     let pipeline = name("shop");

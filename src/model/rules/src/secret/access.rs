@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swell_pipeline_file::{SecretUse, Service};
 use swell_records::{
     build::{Build, Cause},
-    fleet::{Environment, is_member, target_of},
+    fleet::{is_member, target_of},
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, deployment_key, deployments_of},

@@ -55,9 +55,9 @@ fn set_forks_as_admin(world: &mut World, forks: bool) {
 fn developer_leaves_forks_on_but_does_not_turn_them_on_again() {
     let mut world = world();
     set_forks_as_admin(&mut world, true);
-    world.ok(set_forks(true));
+    world.by(Role::Developer, "ada", set_forks(true)).unwrap();
     set_forks_as_admin(&mut world, false);
-    assert_eq!(world.refused(set_forks(true)), "invalid");
+    assert_eq!(world.by(Role::Developer, "ada", set_forks(true)).unwrap_err().code(), "forbidden");
 }
 
 #[test]
