@@ -60,6 +60,13 @@ impl Histogram {
         }
     }
 
+    /// Halves every count, rounding down.
+    pub(crate) fn halve(&mut self) {
+        for count in &mut self.1 {
+            *count /= 2;
+        }
+    }
+
     pub(crate) fn count(&self) -> u64 {
         self.1.iter().copied().fold(0, u64::saturating_add)
     }

@@ -2,7 +2,11 @@
 
 use std::collections::VecDeque;
 
-use crate::totals::{Outcome, Totals};
+use crate::{
+    observation::{Familiarity, Observation},
+    source::Quota,
+    totals::Totals,
+};
 
 const SLOT_SECONDS: u64 = 5;
 
@@ -14,21 +18,28 @@ const SLOTS: u64 = 60;
 pub struct Recent {
     /// Slot numbers with their totals, oldest first.
     slots: VecDeque<(u64, Totals)>,
+    /// A quota for each class, which lasts for the Unix minute `minute`.
+    quotas: [Quota; 3],
+    minute: u64,
 }
 
 impl Recent {
     /// Counts a request that ended in `second`. If the clock has jumped backward, the history is
     /// shifted by the same amount.
-    pub fn record(&mut self, second: u64, outcome: Outcome) {
-        if let Some(totals) = self.totals_at(second) {
-            totals.record(outcome);
+    pub fn record(&mut self, second: u64, seen: &Observation<'_>, familiarity: &Familiarity) {
+        if self.minute != second / 60 {
+            self.minute = second / 60;
+            self.quotas = Default::default();
         }
-    }
 
-    /// Counts the failure in `second` of a request that was already counted as a success.
-    pub fn record_late_failure(&mut self, second: u64) {
-        if let Some(totals) = self.totals_at(second) {
-            totals.errors = totals.errors.saturating_add(1);
+        let class = familiarity.class_of(seen.ending);
+        let quota = &mut self.quotas[class as usize];
+        let is_ignored = familiarity.is_stray
+            || (familiarity.has_many_sources && !quota.admit(seen.source, class));
+        match self.totals_at(second) {
+            Some(totals) if is_ignored => totals.ignore(seen, class),
+            Some(totals) => totals.count(seen, class),
+            None => {}
         }
     }
 
@@ -74,10 +85,15 @@ impl Recent {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Outcome;
+
+    fn record(recent: &mut Recent, second: u64) {
+        recent.record(second, &Outcome::default().into(), &Familiarity::default());
+    }
 
     fn one_each_second(seconds: std::ops::Range<u64>) -> Recent {
         let mut recent = Recent::default();
-        seconds.for_each(|second| recent.record(second, Outcome::default()));
+        seconds.for_each(|second| record(&mut recent, second));
         recent
     }
 
@@ -95,10 +111,10 @@ mod tests {
     #[test]
     fn clock_that_jumps_back_keeps_the_history() {
         let mut recent = one_each_second(9000..10_000);
-        recent.record(4999, Outcome::default());
+        record(&mut recent, 4999);
         assert_eq!(recent.totals(4999, 60).requests, 61);
         for second in [u64::MAX, 0] {
-            recent.record(second, Outcome::default());
+            record(&mut recent, second);
         }
         assert_eq!(recent.totals(0, 60).requests, 2);
     }

@@ -1,16 +1,24 @@
 //! Records a gateway's measurements of one service at one weight. This code runs for every request,
 //! and does no judging.
 
+mod routes;
+mod sample;
+
 use std::cmp::Reverse;
 
 use siphasher::sip::SipHasher13;
 
+use self::{
+    routes::RouteRecorders,
+    sample::{Quotas, Sample},
+};
 use crate::{
     bounded::{Bounded, Merge},
-    histogram::bucket_of,
+    ending::Class,
     limits::Limits,
-    report::{Draw, Failures, Report, Second, Typical},
-    split::{Arm, Shares, Side, User},
+    observation::{Familiarity, Observation},
+    report::{Draw, Mix, Report, Second, Typical},
+    split::{Shares, Side, User},
     totals::{Outcome, Totals},
 };
 
@@ -26,6 +34,8 @@ pub struct Recorder {
     shares: Shares,
     limits: Limits,
     report: Report,
+    routes: RouteRecorders,
+    quotas: Quotas,
     warm_at_ms: u64,
     /// The latest time seen, with `skew_ms` added.
     latest_ms: u64,
@@ -58,6 +68,8 @@ impl Recorder {
             shares,
             limits,
             report: Report { baseline, ..Report::default() },
+            routes: RouteRecorders::default(),
+            quotas: Quotas::default(),
             warm_at_ms: now_ms.saturating_add(warm_up_ms),
             latest_ms: now_ms,
             skew_ms: 0,
@@ -70,38 +82,62 @@ impl Recorder {
         recorder
     }
 
-    /// Counts a request for the arm that its user is assigned to, whichever release answered it.
+    /// Counts a request of which only the result is known.
     pub fn record(&mut self, user: User, outcome: Outcome, now_ms: u64) {
-        self.advance(now_ms);
-        let arm = self.shares.arm(user);
-        let latency_us = if self.latest_ms >= self.warm_at_ms { outcome.latency_us } else { None };
-        self.report.totals_mut(arm).record(Outcome { failed: false, latency_us });
-        self.current.requests += u64::from(arm == Arm::New);
-        if outcome.failed {
-            self.record_failure(user);
-        }
-        if let Some(latency_us) = latency_us {
-            self.current.slow += u64::from(arm == Arm::New && latency_us > self.slow_us);
-            self.record_latency(user, latency_us);
-        }
+        self.observe(user, &outcome.into(), &Familiarity::default(), now_ms);
     }
 
-    /// Turns a request that was recorded as successful into a failure, because its response body
-    /// was cut off.
-    pub fn record_broken(&mut self, user: User, now_ms: u64) {
+    /// Counts an exchange for the arm that its user is assigned to. `familiarity` comes from the old
+    /// release's profile.
+    pub fn observe(
+        &mut self,
+        user: User,
+        seen: &Observation<'_>,
+        familiarity: &Familiarity,
+        now_ms: u64,
+    ) {
         self.advance(now_ms);
-        self.record_failure(user);
+        let latency_us = if self.latest_ms >= self.warm_at_ms { seen.latency_us } else { None };
+        let sample = Sample {
+            seen: Observation { latency_us, ..*seen },
+            class: familiarity.class_of(seen.ending),
+            user,
+            side: self.shares.side(user),
+            second: self.second(),
+            source: familiarity.has_many_sources.then_some(seen.source),
+        };
+        if familiarity.route.is_none() {
+            self.routes.postpone(&sample);
+        }
+
+        let totals = self.report.totals_mut(self.shares.arm(user));
+        let is_very_slow = latency_us > Some(self.very_slow_us);
+        if familiarity.is_stray || !self.quotas.admit(&sample, is_very_slow) {
+            return totals.ignore(seen, sample.class);
+        }
+        totals.count(&sample.seen, sample.class);
+
+        self.record_class(&sample);
+        if let Some(latency_us) = latency_us {
+            self.record_latency(&sample, latency_us);
+        }
+        if let Some(route) = &familiarity.route {
+            self.routes.record(route, &sample, self.limits);
+        }
     }
 
     /// Starts a new round. Clears the marks and draws, and keeps the totals.
     pub fn next_round(&mut self) {
         self.report.marks = Bounded::default();
         self.report.draws = Bounded::default();
+        self.routes.next_round();
     }
 
     /// Everything recorded so far. It replaces this gateway's previous report.
     pub fn report(&self) -> Report {
         let mut report = self.report.clone();
+        report.routes = self.routes.routes();
+        report.regulars = self.routes.regulars();
         if self.current != Second::default() {
             report.seconds.add(Reverse(self.second()), self.current);
         }
@@ -147,24 +183,41 @@ impl Recorder {
         }
     }
 
-    fn record_failure(&mut self, user: User) {
-        let arm = self.shares.arm(user);
-        self.report.totals_mut(arm).errors += 1;
-        self.current.errors += u64::from(arm == Arm::New);
-        if self.shares.side(user).is_some() {
-            self.report.marks.add(user, Failures { first: self.second(), span: 0, count: 1 });
+    fn record_class(&mut self, sample: &Sample<'_>) {
+        let Some(side) = sample.side else { return };
+        let Observation { ending, request_id, is_late, .. } = sample.seen;
+        if sample.class == Class::Failed {
+            self.report.marks.add(sample.user, sample.mark());
+        }
+
+        let mix = Mix { requests: 1, unusual: (sample.class == Class::Unusual).into() };
+        if side == Side::Control {
+            return self.report.control_mix.add(sample.sampled_user(), mix);
+        }
+        self.report.new_mix.add(sample.sampled_user(), mix);
+
+        self.current.requests += u64::from(!is_late);
+        match sample.class {
+            Class::Served => {}
+            Class::Unusual => self.report.unusual.record(ending, request_id),
+            Class::Failed => {
+                self.current.errors += 1;
+                self.report.failures.record(ending, request_id);
+            }
         }
     }
 
-    fn record_latency(&mut self, user: User, latency_us: u64) {
-        let latency = Typical { count: 1, bucket_sum: bucket_of(latency_us).into() };
+    fn record_latency(&mut self, sample: &Sample<'_>, latency_us: u64) {
+        let Sample { user, side, second, source, .. } = *sample;
+        let latency = Typical::of(latency_us);
+        self.current.slow += u64::from(side == Some(Side::New) && latency_us > self.slow_us);
         if !self.shares.has_control() {
             return self.current.new.merge(latency);
         }
 
-        match self.shares.side(user) {
-            Some(Side::New) => self.report.new_users.add(user, latency),
-            Some(Side::Control) => self.report.control_users.add(user, latency),
+        match side {
+            Some(Side::New) => self.report.new_users.add(sample.sampled_user(), latency),
+            Some(Side::Control) => self.report.control_users.add(sample.sampled_user(), latency),
             None => return,
         }
         match self.shares.equal_side(user) {
@@ -174,10 +227,9 @@ impl Recorder {
         }
 
         if latency_us > self.very_slow_us {
-            let second = self.second();
             let ticket =
                 SipHasher13::new_with_keys(second.into(), 0).hash(&user.0.to_le_bytes()) as u32;
-            self.report.draws.add(second, Draw { ticket, user });
+            self.report.draws.add(second, Draw { ticket, user, source });
         }
     }
 }
@@ -185,7 +237,7 @@ impl Recorder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::split::Weight;
+    use crate::{Arm, Ending, Weight};
 
     const START_MS: u64 = 1_800_000_000_000;
     const SHARES: Shares = Shares { weight: Weight(250_000), paired: Weight::ALL };
@@ -224,7 +276,8 @@ mod tests {
     fn broken_body_is_an_error_but_no_further_request() {
         let mut recorder = recorder(0);
         recorder.record(User(1), Outcome::default(), START_MS);
-        recorder.record_broken(User(1), START_MS);
+        let broken = Observation { is_late: true, ..Observation::of(Ending::BrokenBody, None) };
+        recorder.observe(User(1), &broken, &Familiarity::default(), START_MS);
         let report = recorder.report();
         assert_eq!(
             (report.new.requests, report.new.errors, report.marks.iter().count()),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     bounded::{Bounded, Merge},
     ending::Class,
-    histogram::latency_of,
+    histogram::{bucket_of, latency_of},
     route::Route,
     route_report::{Examples, RouteReport, Routes},
     source::{Quota, Source},
@@ -86,12 +86,13 @@ compact! {
     struct Draw {
         ticket: u32,
         user: User,
+source: Option<Source>,
     }
 }
 
 impl Merge for Draw {
     fn merge(&mut self, other: Self) {
-        if (other.ticket, other.user) < (self.ticket, self.user) {
+        if (other.ticket, other.user, other.source) < (self.ticket, self.user, self.source) {
             *self = other;
         }
     }
@@ -107,6 +108,10 @@ compact! {
 }
 
 impl Typical {
+    pub(crate) fn of(latency_us: u64) -> Self {
+        Self { count: 1, bucket_sum: bucket_of(latency_us).into() }
+    }
+
     /// The mean in microseconds. NaN if no latency was recorded.
     pub(crate) fn latency_us(self) -> f64 {
         latency_of(self.bucket_sum as f64 / self.count as f64)
@@ -220,19 +225,21 @@ impl Report {
         self.routes.0.iter()
     }
 
-    /// This report without the failed users that exceed the weight of their address. Each gateway
+    /// This report without the marks and draws that exceed the weight of their address. Each gateway
     /// bounds that weight too, but one client can visit them all.
     pub fn weighed(&self, shares: Shares) -> Self {
         let mut report = self.clone();
-        for (user, count) in remove_excess(&mut report.marks, shares) {
-            report.totals_mut(shares.arm(user)).discount_errors(count);
+        let of_mark = |user, mark: Failures| (shares.side(user), mark.source);
+        remove_excess(&mut report.draws, |_, draw| (shares.side(draw.user), draw.source));
+        for (user, mark) in remove_excess(&mut report.marks, of_mark) {
+            report.totals_mut(shares.arm(user)).discount_errors(mark.count.into());
         }
 
         for route in report.routes.0.values_mut().chain([&mut report.regulars]) {
-            for (user, count) in remove_excess(&mut route.marks, shares) {
+            for (user, mark) in remove_excess(&mut route.marks, of_mark) {
                 let is_new = shares.arm(user) == Arm::New;
                 let totals = if is_new { &mut route.new } else { &mut route.old };
-                totals.discount_errors(count);
+                totals.discount_errors(mark.count.into());
             }
         }
         report
@@ -280,27 +287,28 @@ impl Report {
     }
 }
 
-/// Removes the marks beyond each source's bound. Returns their users and numbers of failures.
-fn remove_excess<const MAX: usize>(
-    marks: &mut Bounded<User, Failures, MAX>,
-    shares: Shares,
-) -> Vec<(User, u64)> {
+/// Removes and returns the entries beyond the bound of their source on their side.
+fn remove_excess<K: Ord + Copy, V: Merge, const MAX: usize>(
+    entries: &mut Bounded<K, V, MAX>,
+    origin: impl Fn(K, V) -> (Option<Side>, Option<Source>),
+) -> Vec<(K, V)> {
     let mut quotas = [Quota::default(), Quota::default()];
-    let side_of = |user| usize::from(shares.side(user) == Some(Side::New));
-    for (user, mark) in marks.iter() {
-        if let Some(source) = mark.source {
-            quotas[side_of(user)].note(source);
+    for (key, value) in entries.iter() {
+        if let (Some(side), Some(source)) = origin(key, value) {
+            quotas[side as usize].note(source);
         }
     }
 
     let mut removed = Vec::new();
-    for (user, mark) in marks.iter() {
-        if mark.source.is_some_and(|source| !quotas[side_of(user)].take(source, Class::Failed)) {
-            removed.push((user, mark.count.into()));
+    for (key, value) in entries.iter() {
+        if let (Some(side), Some(source)) = origin(key, value)
+            && !quotas[side as usize].take(source, Class::Failed)
+        {
+            removed.push((key, value));
         }
     }
-    for (user, _) in &removed {
-        marks.remove(user);
+    for (key, _) in &removed {
+        entries.remove(key);
     }
     removed
 }

@@ -161,7 +161,7 @@ fn deepest(error: &dyn std::error::Error) -> String {
 /// The error for a body that cannot be parsed. The message for an invalid name or id starts with
 /// the value and explains the format. It is passed on without JSON details, because the user may
 /// never have seen the JSON.
-fn unparsable_body(error: &serde_json::Error) -> Problem {
+pub fn unparsable_body(error: &serde_json::Error) -> Problem {
     let text = error.to_string();
     if !text.starts_with('`') {
         return unparsable("body", &text);

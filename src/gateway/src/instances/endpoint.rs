@@ -16,6 +16,8 @@ use std::{
 use hyper::{Version, http::uri::Authority};
 use swell_system::backoff::Backoff;
 
+use super::holders::Holders;
+
 /// Consecutive failures after which an address is ejected. An ejected address gets no requests
 /// while other addresses are available.
 pub const FAILURES_BEFORE_EJECTION: u32 = 5;
@@ -30,6 +32,7 @@ pub struct Endpoint {
     pub address: SocketAddr,
     /// The address in the form of a URI authority.
     pub authority: Authority,
+    pub holders: Holders,
     in_flight: AtomicUsize,
     failures_in_row: AtomicU32,
     ejections: AtomicU32,
@@ -49,6 +52,7 @@ impl Endpoint {
         Some(Self {
             address,
             authority,
+            holders: Holders::default(),
             in_flight: AtomicUsize::new(0),
             failures_in_row: AtomicU32::new(0),
             ejections: AtomicU32::new(0),

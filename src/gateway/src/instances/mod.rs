@@ -4,5 +4,6 @@
 pub mod affinity;
 pub mod balance;
 pub mod endpoint;
+pub mod holders;
 pub mod pools;
 pub mod retry;

@@ -139,7 +139,12 @@ fn add_requests(out: &mut Scrape, meters: &Meters) {
     }
 
     let bounds = LATENCY_BOUNDS_US.map(|bound| bound as f64 / 1e6);
-    for (service, release, counts) in meters.totals() {
+    for (service, release, meter) in meters.all() {
+        for (outcome, count) in ["served", "unusual", "failed"].into_iter().zip(meter.outcomes()) {
+            out.add(&metrics::OUTCOMES, &[&service, &release, &outcome], count as f64);
+        }
+
+        let counts = meter.total();
         for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts.responses)
         {
             out.add(&metrics::REQUESTS, &[&service, &release, &class], count as f64);

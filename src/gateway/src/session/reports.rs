@@ -4,9 +4,9 @@ use swell_wire::routing::messages::GatewayToServer;
 
 use crate::routes::table::TableHandle;
 
-/// Maximum trial reports in one message. A full report takes about 150 KiB, so a message stays
+/// Maximum trial reports in one message. A full report takes about 300 KiB, so a message stays
 /// below a third of a frame.
-const TRIALS_MAX: usize = 8;
+const TRIALS_MAX: usize = 4;
 
 /// Maximum releases in one message. Each takes at most 3 KiB.
 const RELEASES_MAX: usize = 256;
@@ -30,7 +30,9 @@ fn batches<T>(mut items: impl Iterator<Item = T>, size: usize) -> impl Iterator<
 
 #[cfg(test)]
 mod tests {
-    use swell_analysis::{Limits, Outcome, Recorder, Shares, Totals, User, Weight};
+    use swell_analysis::{
+        Familiarity, Limits, Outcome, Recorder, Route, Shares, Totals, User, Weight,
+    };
     use swell_wire::protocol::FRAME_BYTES_MAX;
 
     use super::*;
@@ -45,10 +47,13 @@ mod tests {
         let began_ms = 1_800_000_000_000;
         let mut recorder = Recorder::new(shares, Limits::default(), 0, baseline, began_ms);
         for request in 0..20_000_u64 {
-            let outcome = Outcome { failed: true, latency_us: Some(1 << (request % 32)) };
-            recorder.record(
+            let outcome =
+                Outcome { failed: request % 3 > 0, latency_us: Some(1 << (request % 32)) };
+            let route = Some(Route::of("GET", &format!("/v{}", request % 37)));
+            recorder.observe(
                 User::of(&[0; 16], &request.to_le_bytes()),
-                outcome,
+                &outcome.into(),
+                &Familiarity { route, ..Familiarity::default() },
                 began_ms + 100 * request,
             );
         }

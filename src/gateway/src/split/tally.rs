@@ -1,66 +1,121 @@
-//! Counts the outcome of one request. Each attempt counts for the release that it reached, and the
-//! whole request counts once for its user's arm.
+//! Classifies one exchange when it ends, and counts it once: for the release of its first attempt,
+//! and for its user's arm. The metrics also count every further attempt.
+//!
+//! Two kinds of exchanges are counted before they end: one that hangs, and a stream that stays open.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use hyper::StatusCode;
-use swell_analysis::{Outcome, User};
+use hyper::{
+    HeaderMap, Response,
+    body::{Body, Frame},
+    header::HeaderValue,
+};
+use swell_analysis::{Class, Ending, HANG_US_MIN, Observation, Route, Source, User};
 use swell_system::clock::unix_ms;
 
 use super::trial::{Assignment, LiveTrial};
 use crate::{
     instances::{balance::Candidate, pools::Wanted},
     protocol::body::ClientBody,
-    telemetry::measure::Ending,
+    telemetry::measure::Attempt,
 };
 
-/// The record of one request. If it is dropped before an answer came, the client has gone away, and
-/// the time so far is counted.
+/// How long to wait for an instance before the first call of [`Tally::check`].
+pub const FIRST_CHECK: Duration = Duration::from_secs(1);
+
+const GRPC_CANCELLED: Ending = Ending::Grpc(1);
+const GRPC_UNKNOWN: Ending = Ending::Grpc(2);
+
+/// What a tally needs to know about its request.
+#[derive(Debug, Default)]
+pub struct RequestFacts {
+    pub shape: Route,
+    pub source: Source,
+    /// Whether the request has a cookie or credentials.
+    pub is_identified: bool,
+    pub is_grpc: bool,
+    /// Whether a successful response to its method normally has a body.
+    pub expects_body: bool,
+    pub id: Option<HeaderValue>,
+    /// The body, if it is streamed.
+    pub upload: Option<Arc<ClientBody>>,
+}
+
+/// The record of one request. If it is dropped early, the client has gone away, and what has
+/// happened so far is counted.
 #[derive(Debug)]
 pub struct Tally {
+    request: RequestFacts,
     /// The trial that was running when the request was first routed, and the request's user in that
     /// trial.
     judged: Option<(Arc<LiveTrial>, User)>,
     is_tester: bool,
-    upload: Option<Arc<ClientBody>>,
     /// The instance of the latest attempt.
     instance: Option<Arc<Candidate>>,
-    /// When the running attempt began.
-    began: Option<Instant>,
-    outcome: Outcome,
-    is_recorded: bool,
+    phase: Phase,
+    /// When the current wait for the instance began.
+    waiting_since: Option<Instant>,
+    /// The sum of the attempt's earlier waits. It lacks the time spent waiting for the client.
+    waited_us: u64,
+    /// The attempt, until the metrics have counted it.
+    attempt: Option<Attempt>,
+    counted_as: Option<Ending>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// No attempt is running.
+    Idle,
+    AwaitingHeaders,
+    Receiving(Receiving),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Receiving {
+    /// The ending if the client leaves now.
+    so_far: Ending,
+    /// The ending if the body ends now.
+    at_end: Ending,
+    /// Whether the length is unknown. Only the headers of a stream are timed.
+    is_stream: bool,
 }
 
 impl Tally {
-    /// Starts the record when the request is first routed. `instance` is the chosen instance, and
-    /// `upload` is the request's body if that is streamed.
+    /// Starts the record when the request is first routed. `instance` is the chosen instance.
     pub fn new(
         assignment: Assignment,
         instance: Option<&Candidate>,
-        upload: Option<Arc<ClientBody>>,
+        request: RequestFacts,
     ) -> Self {
-        let mut tally = Self {
-            judged: assignment.judged,
-            is_tester: assignment.wanted == Wanted::Preview,
-            upload,
-            instance: None,
-            began: None,
-            outcome: Outcome::default(),
-            is_recorded: false,
-        };
-
         // Do not judge a request whose arm has no instances. Its targets may be cordoned or lost,
         // which says nothing about the release. The gate on the targets detects crashes.
-        if !instance.is_some_and(|instance| tally.is_assigned(instance)) {
-            tally.judged = None;
+        let judged = assignment.judged.filter(|(trial, user)| {
+            instance.is_some_and(|instance| trial.is_new(*user) == instance.is_new)
+        });
+        Self {
+            request,
+            judged,
+            is_tester: assignment.wanted == Wanted::Preview,
+            instance: None,
+            phase: Phase::Idle,
+            waiting_since: None,
+            waited_us: 0,
+            attempt: None,
+            counted_as: None,
         }
-        tally
     }
 
     /// The record of a request that the gateway makes by itself. Like a tester's request, it counts
     /// for neither the judge nor the health.
     pub fn for_metrics_only() -> Self {
-        Self::new(Assignment { wanted: Wanted::Preview, judged: None }, None, None)
+        Self::new(
+            Assignment { wanted: Wanted::Preview, judged: None },
+            None,
+            RequestFacts::default(),
+        )
     }
 
     /// Whether the request carried the testers' token.
@@ -68,84 +123,191 @@ impl Tally {
         self.is_tester
     }
 
-    fn is_assigned(&self, instance: &Candidate) -> bool {
-        self.judged.as_ref().is_none_or(|(trial, user)| trial.is_new(*user) == instance.is_new)
-    }
-
     /// Starts the clock of an attempt.
     pub fn begin(&mut self, instance: Arc<Candidate>, now: Instant) {
         self.instance = Some(instance);
-        self.began = Some(now);
+        self.phase = Phase::AwaitingHeaders;
+        self.waiting_since = Some(now);
     }
 
-    /// Ends the attempt and the request, when the response headers have arrived.
-    pub fn answered(&mut self, status: StatusCode) {
-        let now_ms = unix_ms();
-        self.end_attempt(now_ms, |latency_us| Ending::Answered {
-            status: status.as_u16(),
-            latency_us,
-        });
-        self.record(now_ms, true);
+    /// Counts an exchange that hangs, or a stream that has stayed open. Returns the time until the
+    /// next check, if one is needed.
+    pub fn check(&mut self) -> Option<Duration> {
+        if self.counted_as.is_some() || self.phase == Phase::Idle {
+            return None;
+        }
+        if let Phase::Receiving(Receiving { so_far, is_stream: true, .. }) = self.phase {
+            self.count(if so_far == GRPC_CANCELLED { Ending::Grpc(0) } else { so_far });
+            return None;
+        }
+
+        let wait_us = self.current_wait_us();
+        if wait_us >= HANG_US_MIN && self.is_hung(wait_us) {
+            self.count(Ending::Hung);
+            return None;
+        }
+        let next_us = HANG_US_MIN.checked_sub(wait_us).unwrap_or(wait_us / 4);
+        Some(Duration::from_micros(next_us).max(FIRST_CHECK))
+    }
+
+    /// Notes the response's headers.
+    pub fn answered(&mut self, response: &Response<impl Body>) {
+        self.stop_waiting();
+        let status = response.status().as_u16();
+        self.attempt = Some(Attempt::Answered { status, latency_us: self.waited_us });
+
+        let mut so_far = Ending::Status(status);
+        let mut at_end = so_far;
+        if status == 200 && self.request.is_grpc {
+            let stated = grpc_status(response.headers());
+            so_far = stated.unwrap_or(GRPC_CANCELLED);
+            at_end = stated.unwrap_or(GRPC_UNKNOWN);
+        } else if status == 200 && self.request.expects_body {
+            at_end = Ending::Empty;
+        }
+        let is_stream = status == 101 || response.body().size_hint().exact().is_none();
+        self.phase = Phase::Receiving(Receiving { so_far, at_end, is_stream });
+    }
+
+    /// Notes that the client is ready for more of the body, and that the instance is not.
+    pub fn awaiting_body(&mut self) {
+        if matches!(self.phase, Phase::Receiving(Receiving { is_stream: false, .. })) {
+            self.waiting_since.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Notes a part of the body.
+    pub fn received<T>(&mut self, frame: &Frame<T>) {
+        self.stop_waiting();
+        let Phase::Receiving(receiving) = &mut self.phase else { return };
+        if !self.request.is_grpc {
+            receiving.at_end = receiving.so_far;
+        } else if let Some(stated) = frame.trailers_ref().and_then(grpc_status) {
+            self.end(stated);
+        }
+    }
+
+    /// Ends an exchange whose body is complete.
+    pub fn completed(&mut self) {
+        if let Phase::Receiving(receiving) = self.phase {
+            self.end(receiving.at_end);
+        }
     }
 
     /// Ends an attempt that the instance did not answer. The request counts as failed even if a
     /// retry succeeds.
     pub fn unanswered(&mut self) {
-        self.end_attempt(unix_ms(), |_| Ending::Unanswered);
+        self.attempt = Some(Attempt::Unanswered);
+        self.end(Ending::Unanswered);
     }
 
-    /// Ends an attempt that failed through the client's own fault.
+    /// Ends an attempt that says nothing about the release, such as one that the client broke.
     pub fn excused(&mut self) {
-        self.began = None;
+        self.phase = Phase::Idle;
+        if let Some(instance) = &self.instance
+            && let Some(attempt) = self.attempt.take()
+        {
+            instance.meter.count_attempt(attempt);
+        }
     }
 
-    /// Counts an answer whose body broke off.
+    /// Ends an exchange whose body broke off.
     pub fn broken(&mut self) {
-        let Some(instance) = self.instance.take() else { return };
         // A broken upload closes the connection, which is not the instance's fault.
-        if self.upload.as_ref().is_some_and(|upload| upload.failure().is_some()) {
+        let upload = self.request.upload.as_ref();
+        if self.phase == Phase::Idle || upload.is_some_and(|upload| upload.failure().is_some()) {
             return;
         }
-        instance.meter.broken(!self.is_tester && !self.outcome.failed);
-        if !self.outcome.failed
-            && let Some((trial, user)) = &self.judged
-        {
-            trial.record_broken(*user, unix_ms());
+        if let Some(instance) = &self.instance {
+            instance.meter.count_broken();
+        }
+        self.end(Ending::BrokenBody);
+    }
+
+    /// Ends a tunnel that the instance closed before the first check.
+    pub fn closed_at_once(&mut self) {
+        self.end(Ending::ClosedAtOnce);
+    }
+
+    fn current_wait_us(&self) -> u64 {
+        let Some(since) = self.waiting_since else { return 0 };
+        let for_client_us = self.request.upload.as_ref().map_or(0, |upload| upload.waited_us());
+        (since.elapsed().as_micros() as u64).saturating_sub(for_client_us)
+    }
+
+    fn stop_waiting(&mut self) {
+        self.waited_us += self.current_wait_us();
+        self.waiting_since = None;
+    }
+
+    fn is_hung(&self, wait_us: u64) -> bool {
+        let Some(instance) = &self.instance else { return false };
+        let shape = &self.request.shape;
+        instance.meter.note_wait(shape, wait_us);
+        match &self.judged {
+            Some((trial, _)) => trial.is_hung(shape, wait_us),
+            None => instance.meter.is_hung(shape, wait_us),
         }
     }
 
-    fn end_attempt(&mut self, now_ms: u64, ending: impl FnOnce(u64) -> Ending) {
-        let Some(began) = self.began.take() else { return };
+    fn end(&mut self, ending: Ending) {
+        self.count(ending);
+        self.phase = Phase::Idle;
+    }
+
+    fn count(&mut self, ending: Ending) {
+        let attempt = self.attempt.take();
+        let earlier = self.counted_as;
+        let is_news = earlier.is_none_or(|earlier| {
+            ending.class() == Class::Failed && earlier.class() != Class::Failed
+        });
+        if is_news {
+            self.counted_as = Some(ending);
+        }
+
         let Some(instance) = &self.instance else { return };
-
-        let waited_us = self.upload.as_ref().map_or(0, |upload| upload.waited_us());
-        let ending = ending((began.elapsed().as_micros() as u64).saturating_sub(waited_us));
-        instance.meter.count(now_ms / 1000, ending, self.is_tester);
-        if self.is_assigned(instance) {
-            let Outcome { failed, latency_us } = ending.outcome();
-            self.outcome = Outcome { failed: self.outcome.failed || failed, latency_us };
+        let now_ms = unix_ms();
+        let seen = self.observation(ending, is_news && earlier.is_some());
+        if is_news && !self.is_tester {
+            let familiarity = instance.meter.count(now_ms / 1000, attempt, &seen);
+            if let Some((trial, user)) = &self.judged {
+                trial.record(*user, &seen, familiarity, now_ms);
+            }
+        } else if let Some(attempt) = attempt {
+            instance.meter.count_attempt(attempt);
+            // The answer has come after all, so this may be how the route works now.
+            if earlier == Some(Ending::Hung) {
+                instance.meter.learn(&seen);
+            }
         }
     }
 
-    fn record(&mut self, now_ms: u64, is_answered: bool) {
-        self.is_recorded = true;
-        let Some((trial, user)) = &self.judged else { return };
-        trial.record(*user, self.outcome, now_ms);
-        // A request that its client abandoned does not show that the release works.
-        if is_answered || self.outcome.failed {
-            trial.record_for_fuse(*user, self.outcome.failed);
+    fn observation(&self, ending: Ending, is_late: bool) -> Observation<'_> {
+        let is_timed = !is_late && ending != Ending::Unanswered;
+        let id = self.request.id.as_ref().and_then(|id| id.to_str().ok());
+        Observation {
+            ending,
+            latency_us: is_timed.then(|| self.waited_us + self.current_wait_us()),
+            shape: self.request.shape,
+            source: self.request.source,
+            is_identified: self.request.is_identified,
+            is_late,
+            request_id: id.unwrap_or_default(),
         }
     }
 }
 
 impl Drop for Tally {
     fn drop(&mut self) {
-        // Do not record a request whose only attempt was excused, because it would count as a
-        // success.
-        if !self.is_recorded && (self.began.is_some() || self.outcome.failed) {
-            let now_ms = unix_ms();
-            self.end_attempt(now_ms, |latency_us| Ending::Abandoned { latency_us });
-            self.record(now_ms, false);
+        match self.phase {
+            Phase::Idle => {}
+            Phase::AwaitingHeaders => self.count(Ending::Abandoned),
+            Phase::Receiving(receiving) => self.count(receiving.so_far),
         }
     }
+}
+
+fn grpc_status(fields: &HeaderMap) -> Option<Ending> {
+    let code = fields.get("grpc-status")?.to_str().ok().and_then(|code| code.parse().ok());
+    Some(code.map_or(GRPC_UNKNOWN, Ending::Grpc))
 }

@@ -10,7 +10,9 @@ use std::{
 };
 
 use hyper::HeaderMap;
-use swell_analysis::{Arm, Fuse, Outcome, Recorder, Shares, User, Weight};
+use swell_analysis::{
+    Arm, Class, Ending, Familiarity, Fuse, Observation, Recorder, Route, Shares, User, Weight,
+};
 use swell_records::rollout::Split;
 use swell_system::clock::unix_ms;
 use swell_values::{ids::RolloutId, service::ServiceKey, units::Millis};
@@ -28,6 +30,9 @@ use crate::{
 
 /// How much of the old release's recent traffic serves as the baseline of a bake.
 const BASELINE: Millis = Millis::from_secs(300);
+
+/// How many times as long a request may wait during the warm-up, before it counts as hung.
+const WARM_UP_SLACK: u64 = 3;
 
 /// The instances and the trial that a request belongs to.
 #[derive(Debug)]
@@ -53,6 +58,8 @@ pub struct LiveTrial {
     fuse: Arc<SharedFuse>,
     /// Whether outcomes count toward the fuse. A blown fuse stays blown either way.
     is_fuse_active: bool,
+    /// The old release's meter, whose profile is the standard for both releases.
+    old: Arc<ReleaseMeter>,
     old_assets: AssetMeter,
     new_assets: AssetMeter,
 }
@@ -79,6 +86,7 @@ impl AssetMeter {
 struct Bake {
     first_round: u32,
     began: Instant,
+    warm_up: Millis,
     recorder: Mutex<Recorder>,
 }
 
@@ -120,6 +128,7 @@ impl LiveTrial {
                     Arc::new(Bake {
                         first_round: round.first,
                         began: Instant::now(),
+                        warm_up: round.warm_up,
                         recorder: Mutex::new(recorder),
                     })
                 })
@@ -138,6 +147,7 @@ impl LiveTrial {
             bake,
             fuse: before.map_or_else(|| SharedFuse::new(meters), |before| Arc::clone(&before.fuse)),
             is_fuse_active: split.has_fuse && !split.is_irreversible && has_both_arms,
+            old: meters.of(service, &split.old),
             old_assets: match before {
                 Some(before) => before.old_assets.clone(),
                 None => AssetMeter::start(meters.of(service, &split.old)),
@@ -181,23 +191,50 @@ impl LiveTrial {
         self.shares.arm(user) == Arm::New
     }
 
-    /// Records a request for the judge, if a round is running.
-    pub fn record(&self, user: User, outcome: Outcome, now_ms: u64) {
+    /// Whether a request has waited far longer than the old release takes for its route.
+    pub fn is_hung(&self, shape: &Route, wait_us: u64) -> bool {
+        let bake = self.bake.as_ref();
+        let is_cold = bake.is_some_and(|bake| bake.began.elapsed() < bake.warm_up.as_duration());
+        self.old.is_hung(shape, if is_cold { wait_us / WARM_UP_SLACK } else { wait_us })
+    }
+
+    /// Records an exchange for the fuse, and for the judge if a round is running. `familiarity`
+    /// comes from the release that handled the exchange.
+    pub fn record(
+        &self,
+        user: User,
+        seen: &Observation<'_>,
+        mut familiarity: Familiarity,
+        now_ms: u64,
+    ) {
+        if self.is_new(user) {
+            let has_many_sources = familiarity.has_many_sources;
+            familiarity = self.old.familiarity(seen);
+            familiarity.has_many_sources |= has_many_sources;
+        }
+
         if let Some(bake) = &self.bake {
-            lock(&bake.recorder).record(user, outcome, now_ms);
+            lock(&bake.recorder).observe(user, seen, &familiarity, now_ms);
+        }
+        if self.is_fuse_active {
+            self.record_for_fuse(user, seen, &familiarity);
         }
     }
 
-    /// Turns a request that was recorded as good into a failure.
-    pub fn record_broken(&self, user: User, now_ms: u64) {
-        if let Some(bake) = &self.bake {
-            lock(&bake.recorder).record_broken(user, now_ms);
+    fn record_for_fuse(&self, user: User, seen: &Observation<'_>, familiarity: &Familiarity) {
+        // These show neither that a release works, nor that it is plainly broken.
+        if familiarity.is_stray
+            || seen.is_late
+            || matches!(seen.ending, Ending::Abandoned | Ending::Hung)
+        {
+            return;
         }
-    }
 
-    /// Counts an answered or failed request toward the fuse.
-    pub fn record_for_fuse(&self, user: User, failed: bool) {
-        if self.is_fuse_active && self.fuse.record(user, self.is_new(user), failed) {
+        let is_new = self.is_new(user);
+        let failed = familiarity.class_of(seen.ending) == Class::Failed;
+        let is_pooled = failed && familiarity.has_many_sources;
+        let witness = if is_pooled { User(seen.source.0.into()) } else { user };
+        if self.fuse.record(witness, is_new, failed) {
             let service = &self.service;
             let rollout = self.rollout;
             tracing::warn!(%service, %rollout, "fuse blown: the new release fails every request, sending all users to the old one");

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use swell_analysis::{Outcome, Recent, Totals};
+use swell_analysis::{Ending, Familiarity, Observation, Profile, Recent, Route, Totals};
 use swell_system::clock::unix_ms;
 use swell_values::{ids::ReleaseId, service::ServiceKey, units::Millis};
 use swell_wire::routing::{
@@ -31,31 +31,13 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The way in which an attempt ended.
+/// One attempt at an instance, as the metrics count it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum Attempt {
     /// The response headers arrived.
     Answered { status: u16, latency_us: u64 },
     /// The connection was refused or reset, or the response timed out.
     Unanswered,
-    /// The client disconnected first. The time until then still counts, because otherwise a release
-    /// that hangs would never be judged.
-    Abandoned { latency_us: u64 },
-}
-
-impl Ending {
-    /// What the attempt says about its release.
-    pub fn outcome(self) -> Outcome {
-        match self {
-            Self::Answered { status, latency_us } => {
-                Outcome { failed: status >= 500, latency_us: Some(latency_us) }
-            }
-            Self::Unanswered => Outcome { failed: true, latency_us: None },
-            Self::Abandoned { latency_us } => {
-                Outcome { failed: false, latency_us: Some(latency_us) }
-            }
-        }
-    }
 }
 
 /// The counts of one release of one service.
@@ -66,35 +48,75 @@ pub struct ReleaseMeter(Mutex<Counted>);
 struct Counted {
     total: Counts,
     recent: Recent,
+    /// Users' exchanges since the gateway started, by class.
+    outcomes: [u64; 3],
+    profile: Profile,
     /// The time of the latest attempt, in seconds since 1970.
     latest: u64,
 }
 
-impl ReleaseMeter {
-    /// Counts an attempt that ended in `second`. A tester's attempt counts only in the metrics.
-    pub fn count(&self, second: u64, ending: Ending, is_tester: bool) {
-        let mut counted = lock(&self.0);
-        counted.latest = second;
-        match ending {
-            Ending::Answered { status, latency_us } => {
-                counted.total.count_answer(status, latency_us)
+impl Counted {
+    fn count_attempt(&mut self, second: u64, attempt: Option<Attempt>) {
+        self.latest = second;
+        match attempt {
+            Some(Attempt::Answered { status, latency_us }) => {
+                self.total.count_answer(status, latency_us)
             }
-            Ending::Unanswered => counted.total.unanswered += 1,
-            Ending::Abandoned { .. } => {}
-        }
-        if !is_tester {
-            counted.recent.record(second, ending.outcome());
+            Some(Attempt::Unanswered) => self.total.unanswered += 1,
+            None => {}
         }
     }
+}
 
-    /// Counts a response whose body was cut off. `fails_user` says that it had counted as a success
-    /// of a user until now.
-    pub fn broken(&self, fails_user: bool) {
+impl ReleaseMeter {
+    /// Counts a user's exchange in `second`. Its attempt comes along, to take the lock only once.
+    pub fn count(
+        &self,
+        second: u64,
+        attempt: Option<Attempt>,
+        seen: &Observation<'_>,
+    ) -> Familiarity {
         let mut counted = lock(&self.0);
-        counted.total.broken += 1;
-        if fails_user {
-            counted.recent.record_late_failure(unix_second());
-        }
+        counted.count_attempt(second, attempt);
+        let familiarity = counted.profile.learn(seen, second);
+        counted.outcomes[familiarity.class_of(seen.ending) as usize] += 1;
+        counted.recent.record(second, seen, &familiarity);
+        familiarity
+    }
+
+    /// Counts an attempt only in the metrics, such as a retry or a tester's request.
+    pub fn count_attempt(&self, attempt: Attempt) {
+        lock(&self.0).count_attempt(unix_second(), Some(attempt));
+    }
+
+    /// Counts in the metrics a response whose body was cut off.
+    pub fn count_broken(&self) {
+        lock(&self.0).total.broken += 1;
+    }
+
+    /// Updates the release's profile with an exchange that has already been counted.
+    pub fn learn(&self, seen: &Observation<'_>) {
+        lock(&self.0).profile.learn(seen, unix_second());
+    }
+
+    /// See [`Profile::familiarity`].
+    pub fn familiarity(&self, seen: &Observation<'_>) -> Familiarity {
+        lock(&self.0).profile.familiarity(seen)
+    }
+
+    /// See [`Profile::note_wait`].
+    pub fn note_wait(&self, shape: &Route, wait_us: u64) {
+        lock(&self.0).profile.note_wait(shape, wait_us, unix_second());
+    }
+
+    /// See [`Profile::is_hung`].
+    pub fn is_hung(&self, shape: &Route, wait_us: u64) -> bool {
+        lock(&self.0).profile.is_hung(shape, wait_us, unix_second())
+    }
+
+    /// The numbers of served, unusual and failed exchanges since the gateway started.
+    pub fn outcomes(&self) -> [u64; 3] {
+        lock(&self.0).outcomes
     }
 
     /// Adds the outcome of a request for an asset.
@@ -107,7 +129,7 @@ impl ReleaseMeter {
         lock(&self.0).total.clone()
     }
 
-    /// Totals of users' attempts within the last `window`, which covers at most five minutes.
+    /// Totals of users' requests within the last `window`, which covers at most five minutes.
     pub fn recent(&self, window: Millis) -> Totals {
         lock(&self.0).recent.totals(unix_second(), window.0 / 1000)
     }
@@ -135,8 +157,24 @@ pub struct Meters {
 impl Meters {
     /// Returns the meter of a release. The same meter is returned while the release is in use, and
     /// for ten minutes after its last request.
+    ///
+    /// A new meter inherits the profile of the service's most recently used release, since a release
+    /// that is broken from its start could not learn what is normal.
     pub fn of(&self, service: &ServiceKey, release: &ReleaseId) -> Arc<ReleaseMeter> {
-        Arc::clone(lock(&self.releases).entry((service.clone(), release.clone())).or_default())
+        let mut releases = lock(&self.releases);
+        let key = (service.clone(), release.clone());
+        if let Some(meter) = releases.get(&key) {
+            return Arc::clone(meter);
+        }
+
+        let older = releases.range(..&key).rev().take_while(|((other, _), _)| other == service);
+        let newer = releases.range(&key..).take_while(|((other, _), _)| other == service);
+        let latest = older.chain(newer).max_by_key(|(_, meter)| lock(&meter.0).latest);
+        let profile = latest.map(|(_, meter)| lock(&meter.0).profile.clone()).unwrap_or_default();
+
+        let meter = Arc::new(ReleaseMeter(Mutex::new(Counted { profile, ..Counted::default() })));
+        releases.insert(key, Arc::clone(&meter));
+        meter
     }
 
     /// Counts a response with `status` that the gateway generated itself.
@@ -148,7 +186,7 @@ impl Meters {
     pub fn unserved(&self, service: &ServiceKey) {
         let mut unserved = lock(&self.unserved);
         let meter = unserved.entry(service.clone()).or_default();
-        meter.count(unix_second(), Ending::Unanswered, false);
+        meter.count(unix_second(), None, &Observation::of(Ending::Unanswered, None));
     }
 
     /// Counts of the responses that the gateway generated itself, by HTTP status.
@@ -156,11 +194,11 @@ impl Meters {
         lock(&self.refused).clone()
     }
 
-    /// Counts of every release since the gateway started.
-    pub fn totals(&self) -> Vec<(ServiceKey, ReleaseId, Counts)> {
+    /// The meter of every release.
+    pub fn all(&self) -> Vec<(ServiceKey, ReleaseId, Arc<ReleaseMeter>)> {
         lock(&self.releases)
             .iter()
-            .map(|((s, r), meter)| (s.clone(), r.clone(), meter.total()))
+            .map(|((s, r), meter)| (s.clone(), r.clone(), Arc::clone(meter)))
             .collect()
     }
 
@@ -168,7 +206,7 @@ impl Meters {
     pub fn recent(&self) -> Vec<RecentTraffic> {
         let mut recent = Vec::new();
         let mut add = |service: &ServiceKey, release: Option<&ReleaseId>, totals: Totals| {
-            if totals.requests > 0 {
+            if totals != Totals::default() {
                 recent.push(RecentTraffic {
                     service: service.clone(),
                     release: release.cloned(),
@@ -200,6 +238,11 @@ impl Meters {
 mod tests {
     use super::*;
 
+    fn answer(meter: &ReleaseMeter, second: u64, status: u16) {
+        let attempt = Attempt::Answered { status, latency_us: 1 };
+        meter.count(second, Some(attempt), &Observation::of(Ending::Status(status), Some(1)));
+    }
+
     #[test]
     fn recent_traffic_leaves_out_older_requests_and_testers() {
         let meters = Meters::default();
@@ -207,11 +250,11 @@ mod tests {
         let release = "shop@1".parse().unwrap();
         let meter = meters.of(&service, &release);
         let now = unix_second();
-        meter.count(now - 100, Ending::Unanswered, false);
-        meter.count(now, Ending::Unanswered, true);
+        answer(&meter, now - 100, 500);
+        meter.count_attempt(Attempt::Unanswered);
         assert_eq!(meters.recent(), []);
-        meter.count(now, Ending::Answered { status: 404, latency_us: 1 }, false);
-        meter.count(now, Ending::Answered { status: 500, latency_us: 1 }, false);
+        answer(&meter, now, 404);
+        answer(&meter, now, 500);
         let totals = &meters.recent()[0].totals;
         assert_eq!((totals.requests, totals.errors, meter.total().requests()), (2, 1, 4));
     }
@@ -221,8 +264,7 @@ mod tests {
         let meters = Meters::default();
         let service = "shop/prod/web".parse().unwrap();
         let meter = meters.of(&service, &"shop@1".parse().unwrap());
-        meter.count(unix_second(), Ending::Answered { status: 200, latency_us: 1 }, false);
-        meter.broken(true);
+        meter.count(unix_second(), None, &Observation::of(Ending::BrokenBody, None));
         meters.unserved(&service);
 
         let figures =
@@ -237,13 +279,13 @@ mod tests {
         let service = "shop/prod/web".parse().unwrap();
         let release = "shop@1".parse().unwrap();
         let meter = meters.of(&service, &release);
-        meter.count(1000, Ending::Unanswered, false);
+        answer(&meter, 1000, 500);
         meters.forget_unused(9000);
-        assert_eq!(meters.totals().len(), 1);
+        assert_eq!(meters.all().len(), 1);
         drop(meter);
         meters.forget_unused(1500);
-        assert_eq!(meters.totals().len(), 1);
+        assert_eq!(meters.all().len(), 1);
         meters.forget_unused(9000);
-        assert!(meters.totals().is_empty());
+        assert!(meters.all().is_empty());
     }
 }

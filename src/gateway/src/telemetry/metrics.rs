@@ -22,6 +22,9 @@ swell_system::declare_metrics! {
     REQUESTS: COUNTER "swell_gateway_requests_total" ["service", "release", "class"]
         "The number of requests sent to instances, including retries. The label `class` is `1xx` to `5xx`, or `unanswered` if \
          the connection failed or timed out.";
+    OUTCOMES: COUNTER "swell_gateway_outcomes_total" ["service", "release", "outcome"]
+        "The number of users' requests, without retries. The label `outcome` is `served`, `unusual` \
+         (such as a 404 or a redirect) or `failed` (such as a 500, a gRPC error or a hang).";
     BROKEN_BODIES: COUNTER "swell_gateway_broken_bodies_total" ["service", "release"]
         "The number of responses whose body was cut off.";
     ASSETS: COUNTER "swell_gateway_assets_total" ["service", "release", "result"]

@@ -18,6 +18,7 @@ use crate::{
     instances::retry::Failure,
     instances::{balance::Choice, pools::Pools},
     protocol::headers,
+    split::tally::Tally,
 };
 
 /// The most instances that are asked on behalf of one request.
@@ -37,7 +38,8 @@ pub async fn speaks_grpc(upstream: &Upstream, pools: &Pools) -> Option<bool> {
             return Some(is_spoken);
         }
 
-        match upstream.send(endpoint, &mut health_check(), Instant::now()).await {
+        let mut tally = Tally::for_metrics_only();
+        match upstream.send(endpoint, &mut health_check(), &mut tally, Instant::now()).await {
             Ok(response) if !response.status().is_server_error() => {
                 let is_spoken = headers::is_grpc(response.headers());
                 endpoint.note_grpc(is_spoken);

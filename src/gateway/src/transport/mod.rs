@@ -8,3 +8,4 @@ pub mod read_ahead;
 pub mod response_body;
 pub mod upgrade;
 pub mod upstream;
+pub mod worker_hold;

@@ -1,5 +1,6 @@
 //! Reads a response as fast as its instance sends it. Each frame goes to the client at once if the
-//! client is ready, and otherwise waits in a spool. If the spool has no room, the instance waits.
+//! client is ready, and otherwise waits in a spool. If the spool has no room, the instance waits,
+//! for as long as `worker_hold` allows.
 
 use std::{
     future::pending,
@@ -15,6 +16,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
+use super::worker_hold::WorkerHold;
 use crate::{
     capacity::{
         Capacity,
@@ -44,7 +46,13 @@ pub struct ReadAhead {
 
 impl ReadAhead {
     /// Starts reading `source`. Evicts `slot` if the client is too slow, or has to give way.
-    pub fn start<B>(source: B, slot: Arc<Slot>, capacity: &Arc<Capacity>, limits: &Limits) -> Self
+    pub fn start<B>(
+        source: B,
+        hold: WorkerHold,
+        slot: Arc<Slot>,
+        capacity: &Arc<Capacity>,
+        limits: &Limits,
+    ) -> Self
     where
         B: Body<Data = Bytes, Error = BoxError> + Unpin + Send + 'static,
     {
@@ -62,7 +70,7 @@ impl ReadAhead {
         };
 
         tokio::spawn(async move {
-            if let Err(error) = pump(source, backlog, pace, &client).await {
+            if let Err(error) = pump(source, hold, backlog, pace, &client).await {
                 tracing::debug!(%error, "response to a slow client was cut off");
                 slot.evict();
             }
@@ -101,16 +109,23 @@ impl ReadAhead {
 /// Moves the body from `source` to `client`, until it has ended or the client is gone.
 async fn pump<B: Body<Data = Bytes, Error = BoxError> + Unpin>(
     source: B,
+    mut hold: WorkerHold,
     mut backlog: Backlog,
     mut pace: Pace,
     client: &mpsc::Sender<Part>,
 ) -> Result<(), BodyError> {
     let mut source = Some(source);
     while source.is_some() || !backlog.is_empty() {
+        if source.is_none() {
+            hold.release();
+        }
+        let is_holding = source.is_some() && backlog.newest.is_some() && client.capacity() == 0;
+
         tokio::select! {
             biased;
             () = client.closed() => break,
             () = backlog.until_evicted() => return Err(BodyError::NoRoom),
+            () = hold.until_displaced(), if is_holding => return Err(BodyError::NoRoom),
             room = timeout_at(pace.deadline(), client.reserve()), if !backlog.is_empty() => {
                 let Ok(room) = room.map_err(|_| BodyError::TooSlow)? else { break };
                 let part = backlog.take_oldest().await?;

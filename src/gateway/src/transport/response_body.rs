@@ -9,12 +9,13 @@ use std::{
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::{gzip::Gzip, read_ahead::ReadAhead};
 use crate::{
     instances::endpoint::InFlight,
     protocol::body::{BodyError, BoxError, Idle},
-    split::tally::Tally,
+    split::tally::{FIRST_CHECK, Tally},
 };
 
 /// The body of a response.
@@ -36,16 +37,59 @@ pub struct Passed {
     body: Incoming,
     idle: Idle,
     tally: Tally,
+    /// The timer for the tally's checks. It starts when the instance first keeps the body waiting.
+    check: Option<Pin<Box<Sleep>>>,
     _in_flight: InFlight,
+}
+
+impl Passed {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let Poll::Ready(next) = Pin::new(&mut self.body).poll_frame(cx) else {
+            self.tally.awaiting_body();
+            self.poll_checks(cx);
+            ready!(self.idle.poll(cx));
+            self.tally.broken();
+            return Poll::Ready(Some(Err(BodyError::Stalled.into())));
+        };
+
+        self.idle.reset();
+        match &next {
+            Some(Ok(frame)) => self.tally.received(frame),
+            Some(Err(_)) => self.tally.broken(),
+            None => self.tally.completed(),
+        }
+        if matches!(next, Some(Ok(_))) && self.body.is_end_stream() {
+            self.tally.completed();
+        }
+        Poll::Ready(next.map(|frame| frame.map_err(Into::into)))
+    }
+
+    fn poll_checks(&mut self, cx: &mut Context<'_>) {
+        let timer = self.check.get_or_insert_with(|| Box::pin(sleep(FIRST_CHECK)));
+        while timer.as_mut().poll(cx).is_ready()
+            && let Some(delay) = self.tally.check()
+        {
+            timer.as_mut().reset(Instant::now() + delay);
+        }
+    }
 }
 
 impl ResponseBody {
     /// Forwards an instance's body. `in_flight` is dropped together with the body.
-    pub fn passed(body: Incoming, idle_limit: Duration, tally: Tally, in_flight: InFlight) -> Self {
+    pub fn passed(
+        body: Incoming,
+        idle_limit: Duration,
+        mut tally: Tally,
+        in_flight: InFlight,
+    ) -> Self {
+        if body.is_end_stream() {
+            tally.completed();
+        }
         Self::Passed(Box::new(Passed {
             body,
             idle: Idle::new(idle_limit),
             tally,
+            check: None,
             _in_flight: in_flight,
         }))
     }
@@ -59,24 +103,12 @@ impl Body for ResponseBody {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let passed = match self.get_mut() {
-            Self::Compressed(gzip) => return gzip.poll_next(cx),
-            Self::Own(bytes) => {
-                return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
-            }
-            Self::Passed(passed) => passed,
-            Self::Buffered(body) => return body.poll_frame(cx),
-        };
-        let Poll::Ready(next) = Pin::new(&mut passed.body).poll_frame(cx) else {
-            ready!(passed.idle.poll(cx));
-            passed.tally.broken();
-            return Poll::Ready(Some(Err(BodyError::Stalled.into())));
-        };
-        passed.idle.reset();
-        if let Some(Err(_)) = &next {
-            passed.tally.broken();
+        match self.get_mut() {
+            Self::Compressed(gzip) => gzip.poll_next(cx),
+            Self::Own(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Passed(passed) => passed.poll_frame(cx),
+            Self::Buffered(body) => body.poll_frame(cx),
         }
-        Poll::Ready(next.map(|frame| frame.map_err(Into::into)))
     }
 
     fn is_end_stream(&self) -> bool {

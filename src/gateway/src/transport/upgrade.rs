@@ -1,10 +1,13 @@
 //! Tunnels: connections that were upgraded from HTTP to another protocol, such as WebSocket. Their
-//! bytes are forwarded without being interpreted.
+//! bytes are forwarded unchanged.
 
 use std::{
     io,
     pin::Pin,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -18,7 +21,11 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::clock::now_ms;
+use crate::{
+    clock::now_ms,
+    split::tally::{FIRST_CHECK, Tally},
+    telemetry::measure::lock,
+};
 
 /// Time for both sides to hand over their connection after the instance has agreed.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,7 +60,13 @@ impl Tunnels {
 
 /// Passes bytes both ways until both sides have ended, or nothing moved for `idle_limit`. `_guard`
 /// is dropped at the end.
-pub async fn tunnel<T>(client: OnUpgrade, instance: OnUpgrade, idle_limit: Duration, _guard: T) {
+pub async fn tunnel<T>(
+    client: OnUpgrade,
+    instance: OnUpgrade,
+    idle_limit: Duration,
+    tally: Tally,
+    _guard: T,
+) {
     let both = futures::future::try_join(client, instance);
     let (client, instance) = match tokio::time::timeout(HANDOVER_TIMEOUT, both).await {
         Ok(Ok(both)) => both,
@@ -62,21 +75,76 @@ pub async fn tunnel<T>(client: OnUpgrade, instance: OnUpgrade, idle_limit: Durat
     };
     let moved_ms = AtomicU64::new(now_ms());
     let half_closed = Notify::new();
-    let mut client =
-        Watched { io: TokioIo::new(client), moved_ms: &moved_ms, half_closed: &half_closed };
+    let opening = Opening(Mutex::new(Some(tally)));
+    let mut client = Watched {
+        io: TokioIo::new(client),
+        moved_ms: &moved_ms,
+        half_closed: &half_closed,
+        opening: &opening,
+    };
     let mut instance = TokioIo::new(instance);
 
     tokio::select! {
         ended = tokio::io::copy_bidirectional(&mut client, &mut instance) => match ended {
             Ok((from_client, from_instance)) => tracing::debug!(from_client, from_instance, "tunnel ended"),
-            Err(error) => tracing::debug!(%error, "tunnel broke off"),
+            Err(error) => {
+                // An error on the client's side has already ended the opening.
+                opening.closed_by_instance();
+                tracing::debug!(%error, "tunnel broke off");
+            }
         },
+        () = opening.expire() => {}
         () = idle_for(&moved_ms, idle_limit) => tracing::debug!("tunnel closed, idle for too long"),
         () = async {
             half_closed.notified().await;
             idle_for(&moved_ms, HALF_CLOSED_IDLE_LIMIT.min(idle_limit)).await;
         } => tracing::debug!("tunnel closed, one side ended and the other stalled"),
     }
+}
+
+/// The first moment of a tunnel, in which it is unusual for the instance to close it.
+struct Opening(Mutex<Option<Tally>>);
+
+impl Opening {
+    fn is_closed_by(&self, bytes: &[u8]) -> bool {
+        lock(&self.0).is_some() && has_close_frame(bytes)
+    }
+
+    /// Counts the tunnel as served, unless it has been counted.
+    fn end(&self) {
+        *lock(&self.0) = None;
+    }
+
+    fn closed_by_instance(&self) {
+        if let Some(mut tally) = lock(&self.0).take() {
+            tally.closed_at_once();
+        }
+    }
+
+    /// Ends the opening when its time is up. Never returns.
+    async fn expire(&self) {
+        tokio::time::sleep(FIRST_CHECK).await;
+        self.end();
+        std::future::pending().await
+    }
+}
+
+/// Whether `bytes` are short WebSocket frames, of which one closes the connection (RFC 6455, 5.2).
+/// The side that sends such a frame first need not be the first to close its socket.
+fn has_close_frame(mut bytes: &[u8]) -> bool {
+    const CLOSE: u8 = 0x88;
+    const MASKED: u8 = 0x80;
+    const SHORT_MAX: usize = 125;
+
+    while let [kind, size, rest @ ..] = bytes {
+        let length = usize::from(size & !MASKED);
+        if *kind == CLOSE || length > SHORT_MAX {
+            return *kind == CLOSE;
+        }
+        let mask = if size & MASKED == 0 { 0 } else { 4 };
+        bytes = rest.get(mask + length..).unwrap_or_default();
+    }
+    false
 }
 
 async fn idle_for(moved_ms: &AtomicU64, limit: Duration) {
@@ -93,6 +161,7 @@ struct Watched<'a, T> {
     io: T,
     moved_ms: &'a AtomicU64,
     half_closed: &'a Notify,
+    opening: &'a Opening,
 }
 
 impl<T> Watched<'_, T> {
@@ -114,6 +183,9 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<'_, T> {
         self.moved(&result);
         if result.is_ready() && buf.filled().len() == before {
             self.half_closed.notify_one();
+            self.opening.end();
+        } else if self.opening.is_closed_by(&buf.filled()[before..]) {
+            self.opening.end();
         }
         result
     }
@@ -126,6 +198,11 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<'_, T> {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.io).poll_write(cx, buf);
+        if matches!(result, Poll::Ready(Err(_))) {
+            self.opening.end();
+        } else if self.opening.is_closed_by(buf) {
+            self.opening.closed_by_instance();
+        }
         self.moved(&result);
         result
     }
@@ -136,6 +213,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<'_, T> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // This is called when the instance has closed its side.
+        self.opening.closed_by_instance();
         self.half_closed.notify_one();
         Pin::new(&mut self.io).poll_shutdown(cx)
     }

@@ -27,6 +27,7 @@ use crate::{
     config::Limits,
     instances::{endpoint::Endpoint, retry::Failure},
     protocol::{body::RequestBody, closing::Answerable},
+    split::tally::{FIRST_CHECK, Tally},
     telemetry::measure::lock,
 };
 use swell_system::sockets::prepare;
@@ -49,6 +50,14 @@ pub struct Upstream {
     /// The client for gRPC, which needs HTTP/2 end to end. It uses prior knowledge, because there
     /// is no TLS to negotiate the version.
     grpc: Client<HttpConnector, RequestBody>,
+}
+
+/// One attempt's wait for its response headers.
+struct Wait<'a> {
+    endpoint: &'a Endpoint,
+    tally: &'a mut Tally,
+    first_check: Instant,
+    due: Instant,
 }
 
 /// An HTTP/1.1 connection. It closes once this value is dropped and the last response has ended.
@@ -112,12 +121,14 @@ impl Upstream {
         &self,
         endpoint: &Endpoint,
         outgoing: &mut Outgoing,
+        tally: &mut Tally,
         now: Instant,
     ) -> Result<Response<Incoming>, Failure> {
         let due = now + self.limits.response_timeout.as_duration();
+        let mut wait = Wait { endpoint, tally, first_check: due.min(now + FIRST_CHECK), due };
         if outgoing.is_grpc {
             // Boxed, so that other requests need not move its large future.
-            return Box::pin(self.send_grpc(endpoint, outgoing, due)).await;
+            return Box::pin(self.send_grpc(outgoing, &mut wait)).await;
         }
 
         let address = endpoint.address;
@@ -132,16 +143,18 @@ impl Upstream {
                 ),
             };
 
-            connection.deadline.as_mut().reset(due);
+            connection.deadline.as_mut().reset(wait.first_check);
             let answer = connection.sender.try_send_request(outgoing.for_attempt(endpoint));
-            let mut error =
-                match self.in_time(answer, connection.deadline.as_mut(), &outgoing.body).await? {
-                    Ok(response) => {
-                        self.idle.put_when_ready(address, connection);
-                        return Ok(response);
-                    }
-                    Err(error) => error,
-                };
+            let mut error = match self
+                .in_time(answer, connection.deadline.as_mut(), &outgoing.body, &mut wait)
+                .await?
+            {
+                Ok(response) => {
+                    self.idle.put_when_ready(address, connection);
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
 
             let Some(unwritten) = error.take_message() else {
                 return Err(failure_of(&error.into_error(), &outgoing.body));
@@ -158,12 +171,12 @@ impl Upstream {
 
     async fn send_grpc(
         &self,
-        endpoint: &Endpoint,
         outgoing: &mut Outgoing,
-        due: Instant,
+        wait: &mut Wait<'_>,
     ) -> Result<Response<Incoming>, Failure> {
-        let answer = self.grpc.request(outgoing.for_attempt(endpoint));
-        let answer = self.in_time(answer, pin!(sleep_until(due)), &outgoing.body).await?;
+        let answer = self.grpc.request(outgoing.for_attempt(wait.endpoint));
+        let timer = pin!(sleep_until(wait.first_check));
+        let answer = self.in_time(answer, timer, &outgoing.body, wait).await?;
         answer.map_err(|error| {
             if error.is_connect() {
                 Failure::NotConnected
@@ -189,27 +202,35 @@ impl Upstream {
         Ok(Connection { sender, deadline: Box::pin(sleep_until(due)) })
     }
 
-    /// Waits for `answer` until `deadline`. The deadline is extended to `response_timeout` after
-    /// the last request byte sent, so that a long upload does not time out.
+    /// Waits for `answer` until it is due, which is no earlier than `response_timeout` after the
+    /// last request byte sent, so that a long upload does not time out. The same `timer` drives the
+    /// checks for a hang, which therefore cost a quick request nothing.
     async fn in_time<T>(
         &self,
         answer: impl Future<Output = T>,
-        mut deadline: Pin<&mut Sleep>,
+        mut timer: Pin<&mut Sleep>,
         body: &OutgoingBody,
+        wait: &mut Wait<'_>,
     ) -> Result<T, Failure> {
         let mut answer = pin!(answer);
         loop {
             tokio::select! {
                 biased;
                 answer = &mut answer => return Ok(answer),
-                () = &mut deadline => {}
+                () = &mut timer => {}
             }
+
+            let now = Instant::now();
             let due_ms =
                 body.sent_ms().map_or(0, |sent_ms| sent_ms + self.limits.response_timeout.0);
-            match due_ms.saturating_sub(now_ms()) {
-                0 => return Err(Failure::TimedOut),
-                left_ms => deadline.as_mut().reset(Instant::now() + Duration::from_millis(left_ms)),
+            let due = wait.due.max(now + Duration::from_millis(due_ms.saturating_sub(now_ms())));
+            if due <= now {
+                return Err(Failure::TimedOut);
             }
+
+            wait.endpoint.holders.note_waiter();
+            let next_check = wait.tally.check().map_or(due, |delay| now + delay);
+            timer.as_mut().reset(due.min(next_check));
         }
     }
 

@@ -55,7 +55,9 @@ impl Named {
 
         if on == On::Body {
             let bytes = input::whole_body(Request::from_parts(head.clone(), body), &()).await?;
-            let named = in_body(&bytes, environment);
+            let body =
+                serde_json::from_slice(&bytes).map_err(|error| input::unparsable_body(&error))?;
+            let named = in_body(&body, environment);
             return Ok((named, Request::from_parts(head, bytes.into())));
         }
 
@@ -85,10 +87,9 @@ impl Named {
     }
 }
 
-fn in_body(bytes: &[u8], environment: Option<EnvironmentName>) -> Option<Named> {
-    let body: Value = serde_json::from_slice(bytes).ok()?;
-    let subject = Subject::Pipeline(field(&body, "pipeline")?);
-    Some(Named { subject, environment: environment.or_else(|| field(&body, "environment")) })
+fn in_body(body: &Value, environment: Option<EnvironmentName>) -> Option<Named> {
+    let subject = Subject::Pipeline(field(body, "pipeline")?);
+    Some(Named { subject, environment: environment.or_else(|| field(body, "environment")) })
 }
 
 fn field<T: DeserializeOwned>(body: &Value, name: &str) -> Option<T> {

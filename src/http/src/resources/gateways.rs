@@ -12,11 +12,11 @@ use crate::{
 };
 use swell_api::{fleet::GatewayView, page::Listing};
 use swell_records::{
-    fleet::{FleetAction, RegisteredGateway, ServedServices},
+    fleet::{FleetAction, RegisteredGateway},
     rejection::Rejection,
     tables::{Key, ReadTables as _, Scan, key},
 };
-use swell_values::subject::Subject;
+use swell_values::{service::ServedServices, subject::Subject};
 
 /// Lists the gateways. A lost one stays listed until it returns or is removed.
 #[utoipa::path(

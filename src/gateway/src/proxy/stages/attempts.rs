@@ -1,12 +1,13 @@
 //! Chooses an instance, sends the request, and retries it if that is safe. Each attempt is counted
-//! for its instance and its release.
+//! for its instance, and noted in the request's tally.
 
 use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use hyper::{Response, StatusCode, body::Incoming};
+use hyper::{Method, Response, StatusCode, body::Incoming, header};
+use swell_analysis::{Route, Source};
 use tokio::time::Instant;
 
 use crate::{
@@ -23,7 +24,7 @@ use crate::{
         own_answer::OwnAnswer,
     },
     routes::table::LiveService,
-    split::tally::Tally,
+    split::tally::{RequestFacts, Tally},
     transport::outgoing::Outgoing,
 };
 use swell_values::service::ServiceKey;
@@ -40,16 +41,14 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
     let (assignment, mut instance) =
         proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, &tried);
     let wanted = assignment.wanted;
-    let mut tally = Tally::new(
-        assignment,
-        instance.as_ref().map(|(candidate, _)| &**candidate),
-        outgoing.body.upload().cloned(),
-    );
+    let facts = facts_of(exchange, outgoing, assignment.judged.is_some());
+    let mut tally =
+        Tally::new(assignment, instance.as_ref().map(|(candidate, _)| &**candidate), facts);
 
     while let Some((candidate, in_flight)) = instance {
         let now = Instant::now();
         tally.begin(Arc::clone(&candidate), now.into_std());
-        let sent = proxy.upstream.send(&candidate.endpoint, outgoing, now).await;
+        let sent = proxy.upstream.send(&candidate.endpoint, outgoing, &mut tally, now).await;
         let candidate = exchange.instance.insert(candidate);
 
         let failure = match sent {
@@ -97,10 +96,25 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
     Err(no_instance(&service.key, wanted))
 }
 
+fn facts_of(exchange: &Exchange<'_>, outgoing: &Outgoing, is_judged: bool) -> RequestFacts {
+    let Outgoing { method, headers, is_grpc, .. } = outgoing;
+    let path = outgoing.path.path();
+    RequestFacts {
+        shape: if *is_grpc { Route::of_grpc(path) } else { Route::of(method.as_str(), path) },
+        source: Source::of(exchange.client),
+        is_identified: headers.contains_key(header::COOKIE)
+            || headers.contains_key(header::AUTHORIZATION),
+        is_grpc: *is_grpc,
+        expects_body: !matches!(*method, Method::HEAD | Method::OPTIONS),
+        id: if is_judged { exchange.request_id.clone() } else { None },
+        upload: outgoing.body.upload().cloned(),
+    }
+}
+
 /// Counts an answered attempt for its instance and its release.
 fn count_response(candidate: &Candidate, response: &Response<Incoming>, tally: &mut Tally) {
     let status = response.status();
-    tally.answered(status);
+    tally.answered(response);
     candidate.endpoint.answered_in(response.version());
     if matches!(status.as_u16(), 502..=504) {
         candidate.endpoint.failed(now_ms());
@@ -182,8 +196,6 @@ fn gave_up(failure: Failure, key: &ServiceKey, outgoing: &Outgoing, limits: &Lim
 
 #[cfg(test)]
 mod tests {
-    use hyper::Method;
-
     use super::*;
     use crate::{
         proxy::testing::{Fixture, bare_outgoing},
@@ -219,6 +231,9 @@ mod tests {
         let answer = send(&mut fixture.exchange(), &mut routed).await.err().unwrap();
         assert_eq!(answer.status(), 503);
         assert_eq!(fixture.proxy.meters.retries.load(Relaxed), 1);
+
+        let totals = &fixture.proxy.meters.recent()[0].totals;
+        assert_eq!((totals.requests, totals.errors), (1, 1), "a request counts once");
     }
 
     #[tokio::test]

@@ -24,9 +24,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        instances::{endpoint::Endpoint, pools::Wanted},
+        instances::endpoint::Endpoint,
         proxy::testing::{Fixture, received},
-        split::{tally::Tally, trial::Assignment},
+        split::tally::Tally,
     };
 
     #[tokio::test]
@@ -36,7 +36,7 @@ mod tests {
         let answered = Answered {
             response: received("keep-alive: timeout=5\r\ncontent-length: 3\r\n\r\nabc").await,
             in_flight: endpoint.begin(),
-            tally: Tally::new(Assignment { wanted: Wanted::Old, judged: None }, None, None),
+            tally: Tally::for_metrics_only(),
         };
 
         let response = pass_on(&fixture.exchange(), answered);

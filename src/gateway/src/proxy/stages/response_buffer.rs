@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use hyper::body::Body;
+use hyper::{body::Body, header};
 
 use crate::{
     protocol::headers,
     proxy::exchange::{Exchange, ProxyResponse, Routed},
-    transport::{read_ahead::ReadAhead, response_body::ResponseBody},
+    transport::{read_ahead::ReadAhead, response_body::ResponseBody, worker_hold::WorkerHold},
 };
 
 /// A body up to this size fits into the kernel's socket buffers, so its instance never waits.
@@ -21,9 +21,13 @@ pub fn apply(exchange: &Exchange<'_>, routed: &Routed, response: ProxyResponse) 
         return response;
     }
 
+    let Some(instance) = &exchange.instance else { return response };
+    let host = routed.outgoing.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    let hold = WorkerHold::new(Arc::clone(&instance.endpoint), host.map(str::to_owned));
+
     let proxy = exchange.proxy;
     let slot = Arc::clone(exchange.slot);
     response.map(|body| {
-        ResponseBody::Buffered(ReadAhead::start(body, slot, &proxy.capacity, &proxy.limits))
+        ResponseBody::Buffered(ReadAhead::start(body, hold, slot, &proxy.capacity, &proxy.limits))
     })
 }

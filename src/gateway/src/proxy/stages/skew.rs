@@ -77,6 +77,8 @@ pub async fn recover(exchange: &mut Exchange<'_>, routed: &mut Routed, answered:
     match Box::pin(ask_others(exchange, routed, asset, &first)).await {
         Some(found) => {
             first.meter.count_assets(FALLBACK);
+            // The user gets the file, so the miss is not an unusual response.
+            answered.tally.excused();
             *answered = found;
         }
         None => first.meter.count_assets(MISSING),
@@ -147,14 +149,14 @@ async fn ask(
     let mut tally = Tally::for_metrics_only();
     tally.begin(Arc::clone(instance), now.into_std());
 
-    let sending = exchange.proxy.upstream.send(&instance.endpoint, outgoing, now);
+    let sending = exchange.proxy.upstream.send(&instance.endpoint, outgoing, &mut tally, now);
     let Ok(Ok(response)) = timeout(ATTEMPT_TIMEOUT, sending).await else {
         tally.unanswered();
         instance.endpoint.failed(now_ms());
         return None;
     };
 
-    tally.answered(response.status());
+    tally.answered(&response);
     if response.status().is_success() {
         instance.endpoint.succeeded();
     }

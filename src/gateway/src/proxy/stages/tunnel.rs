@@ -49,11 +49,12 @@ pub fn open(
     upgrade: Upgrade,
     answered: Answered,
 ) -> ProxyResponse {
-    let Answered { mut response, in_flight, .. } = answered;
+    let Answered { mut response, in_flight, tally } = answered;
     let instance_side = hyper::upgrade::on(&mut response);
     let idle = exchange.proxy.limits.idle();
     // The request and the client's connection stay counted until the tunnel ends.
-    let tunnel = Box::pin(upgrade::tunnel(upgrade.client_side, instance_side, idle, in_flight));
+    let tunnel =
+        Box::pin(upgrade::tunnel(upgrade.client_side, instance_side, idle, tally, in_flight));
     let inbound = Arc::clone(exchange.inbound);
     let connections = Arc::clone(&exchange.proxy.capacity.connections);
     let moved = until_user_moves(exchange, routed).map(Box::pin);

@@ -1,0 +1,212 @@
+//! Tests of what a profile learns, and of the reports that a recorder builds with it.
+
+use super::*;
+use crate::{
+    Arm, Finding, Limits, ROUTES_MAX, Recent, Recorder, Report, Rules, Shares, Totals, User,
+    Weight, is_failing, judge,
+};
+
+const SHARES: Shares = Shares { weight: Weight(250_000), paired: Weight::ALL };
+const SECOND_US: u64 = 1_000_000;
+
+fn request(method: &str, path: &str, status: u16) -> Observation<'static> {
+    Observation {
+        shape: Route::of(method, path),
+        request_id: "id",
+        ..Observation::of(Ending::Status(status), Some(10_000))
+    }
+}
+
+/// A different pronounceable word for each number.
+fn word(number: u32) -> String {
+    let syllables = ["ba", "de", "fi", "go", "ku", "la", "me", "ni", "po", "ru"];
+    number.to_string().bytes().map(|digit| syllables[usize::from(digit - b'0')]).collect()
+}
+
+/// A gateway during a bake.
+struct Gateway {
+    profile: Profile,
+    recorder: Recorder,
+    recent: Recent,
+    random: fastrand::Rng,
+    now_ms: u64,
+}
+
+impl Gateway {
+    fn new(seed: u64) -> Self {
+        Self {
+            profile: Profile::default(),
+            recorder: Recorder::new(SHARES, Limits::default(), 0, Totals::default(), 0),
+            recent: Recent::default(),
+            random: fastrand::Rng::with_seed(seed),
+            now_ms: 0,
+        }
+    }
+
+    /// Counts an exchange of a new user in `arm`.
+    fn count(&mut self, arm: Arm, seen: Observation<'_>) {
+        self.now_ms += 20;
+        let second = self.now_ms / 1000;
+        let mut users = std::iter::repeat_with(|| User(self.random.u64(..)));
+        let user = users.find(|user| SHARES.arm(*user) == arm).unwrap();
+        let familiarity = match arm {
+            Arm::New => self.profile.familiarity(&seen),
+            _ => self.profile.learn(&seen, second),
+        };
+        self.recorder.observe(user, &seen, &familiarity, self.now_ms);
+        self.recent.record(second, &seen, &familiarity);
+    }
+
+    /// Counts users from so many `sources`, of whom the new release fails the share `failing`.
+    fn serve(&mut self, requests: u32, sources: u8, failing: f64) {
+        for _ in 0..requests {
+            let arm = SHARES.arm(User(self.random.u64(..)));
+            let status = if arm == Arm::New && self.random.f64() < failing { 500 } else { 200 };
+            let source = Source(self.random.u8(..sources));
+            let seen = Observation { source, is_identified: true, ..request("GET", "/", status) };
+            self.count(arm, seen);
+        }
+    }
+
+    fn routes(&self) -> Vec<String> {
+        self.recorder.report().routes().map(|(route, _)| route.to_string()).collect()
+    }
+
+    fn is_degraded(&self) -> bool {
+        is_failing(self.recent.totals(self.now_ms / 1000, 60).figures(), false)
+    }
+}
+
+fn finding(report: &Report) -> Finding {
+    let limits = Limits::default();
+    judge(report, &Rules { shares: SHARES, limits, round: 1, groups: 1, sequential: true }).finding
+}
+
+fn of_stranger(seen: Observation<'_>) -> Observation<'_> {
+    Observation { source: Source(255), is_identified: true, ..seen }
+}
+
+#[test]
+fn stranger_at_every_gateway_cannot_make_a_good_release_look_bad() {
+    let slow = Observation { latency_us: Some(SECOND_US), ..request("GET", "/", 200) };
+    for attack in [request("GET", "/", 500), request("GET", "/", 404), slow] {
+        let mut merged = Report::default();
+        for seed in 0..10 {
+            let mut gateway = Gateway::new(seed);
+            gateway.serve(100 + 200 * seed as u32, 50, 0.0);
+            for _ in 0..1000 {
+                gateway.count(Arm::New, of_stranger(attack));
+                gateway.serve(1, 50, 0.0);
+            }
+            assert!(!gateway.is_degraded());
+            merged.merge(&gateway.recorder.report());
+        }
+        assert!(finding(&merged) >= Finding::Leaning, "{attack:?}: {:?}", finding(&merged));
+    }
+}
+
+#[test]
+fn stranger_cannot_hide_a_bad_release() {
+    let mut gateway = Gateway::new(1);
+    gateway.serve(50, 50, 0.0);
+    for _ in 0..400 {
+        gateway.count(Arm::Paired, of_stranger(request("GET", "/", 500)));
+        gateway.count(Arm::New, of_stranger(request("GET", "/", 200)));
+        gateway.serve(1, 50, 0.3);
+    }
+    assert!(matches!(finding(&gateway.recorder.report()), Finding::Worse(_)));
+}
+
+#[test]
+fn scanner_at_the_address_of_the_users_neither_degrades_nor_hides() {
+    let mut gateway = Gateway::new(1);
+    gateway.serve(50, 1, 0.0);
+    for number in 0..1000 {
+        let arm = if number % 4 == 0 { Arm::New } else { Arm::Paired };
+        gateway.count(arm, request("GET", "/wp-login.php", 500));
+        gateway.serve(1, 1, 0.1);
+    }
+    assert!(!gateway.is_degraded());
+    assert!(gateway.recent.totals(gateway.now_ms / 1000, 60).unweighted().errors > 1000);
+    assert!(matches!(finding(&gateway.recorder.report()), Finding::Worse(_)));
+}
+
+#[test]
+fn stranger_adds_no_route_to_an_application_that_answers_everything() {
+    let mut gateway = Gateway::new(1);
+    gateway.serve(50, 50, 0.0);
+    for number in 0..1000 {
+        let path = format!("/shop/{}", word(number / 10));
+        gateway.count(Arm::Paired, of_stranger(request("GET", &path, 200)));
+    }
+    assert_eq!((gateway.profile.routes.len(), gateway.profile.collections.len()), (1, 0));
+}
+
+#[test]
+fn plain_words_in_a_collection_are_ids() {
+    let mut gateway = Gateway::new(1);
+    for number in 0..100 {
+        gateway.count(Arm::Paired, request("GET", &format!("/users/{}/posts", word(number)), 200));
+    }
+    assert_eq!(gateway.routes(), ["GET /users/:id/posts"]);
+}
+
+#[test]
+fn million_paths_stay_bounded_and_leave_room_for_a_rare_route_that_failed_early() {
+    let mut gateway = Gateway::new(1);
+    for number in 0..1_000_000 {
+        let seen = request("GET", &format!("/{}", word(number)), 200);
+        let repeats = if number % 1000 == 0 { 3 } else { 1 };
+        for _ in 0..repeats {
+            gateway.count(Arm::Paired, seen);
+        }
+    }
+    for (arm, status) in [(Arm::New, 500), (Arm::Paired, 302)] {
+        for _ in 0..3 {
+            gateway.count(arm, request("POST", "/checkout", status));
+        }
+    }
+
+    assert_eq!(gateway.profile.routes.len(), KNOWN_MAX);
+    let held = format!("{:?}{:?}", gateway.profile, gateway.recorder);
+    assert!(held.len() < 2 << 20, "{}", held.len());
+
+    let report = gateway.recorder.report();
+    let bytes = rmp_serde::to_vec_named(&report).unwrap();
+    assert!(bytes.len() < 50_000 && report.routes().count() == ROUTES_MAX, "{}", bytes.len());
+    assert_eq!(rmp_serde::from_slice::<Report>(&bytes).unwrap(), report);
+
+    let (route, checkout) = report.routes().last().unwrap();
+    assert_eq!((route.as_str(), checkout.old.requests), ("POST /checkout", 3));
+    assert_eq!(checkout.failures.endings(), [(Ending::Status(500), 3)]);
+    assert_eq!(checkout.failures.request_ids().collect::<Vec<_>>(), ["id"]);
+}
+
+#[test]
+fn routes_of_many_gateways_merge_within_the_bound() {
+    let mut merged = Report::default();
+    for number in 0..100 {
+        let mut gateway = Gateway::new(1);
+        for _ in 0..3 {
+            gateway.count(Arm::Paired, request("GET", &format!("/{}", word(number)), 200));
+        }
+        merged.merge(&gateway.recorder.report());
+    }
+    assert_eq!(merged.routes().count(), ROUTES_MAX);
+}
+
+#[test]
+fn request_hangs_only_on_a_known_route_without_long_polls() {
+    let mut profile = Profile::default();
+    for path in ["/page", "/answered", "/waiting"].repeat(50) {
+        profile.learn(&request("GET", path, 200), 0);
+    }
+    let long = Observation { latency_us: Some(25 * SECOND_US), ..request("GET", "/answered", 204) };
+    profile.learn(&long, 25);
+    profile.note_wait(&Route::of("GET", "/waiting"), HANG_US_MIN, 5);
+    profile.note_wait(&Route::of("GET", "/page"), HANG_US_MIN, 50);
+
+    let hangs = |path, seconds| profile.is_hung(&Route::of("GET", path), seconds * SECOND_US, 60);
+    assert!(hangs("/page", 5) && !hangs("/page", 4));
+    assert!(!hangs("/answered", 55) && !hangs("/waiting", 55) && !hangs("/new", 55));
+}
