@@ -246,7 +246,7 @@ fn protected_environment_changes_no_target_until_its_approver_approves() {
     require_root();
     let dev = dev_with_production(1);
     let shop = Project::create(&dev, "shop");
-    dev.ok(&["env", "protect", "production", "--approver=bob"]);
+    dev.ok(&["env", "protect", "production", "--approver=bob", "--uploader=admin"]);
     let rollout = shop.deploy(IDLE);
     assert_reaches(&dev, &rollout, "approval");
 

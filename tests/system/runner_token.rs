@@ -237,8 +237,12 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
     let foreign = [header(Digest::of(b"another pipeline")), b"private".to_vec()].concat();
     assert_eq!(intruder.upload("log", &foreign), ACCEPTED);
     let offer: Offer = intruder.runtime.block_on(async {
-        let lookup =
-            rmp_serde::to_vec(&Lookup { inputs: Digest::default(), caches: Vec::new() }).unwrap();
+        let lookup = rmp_serde::to_vec(&Lookup {
+            inputs: Digest::default(),
+            caches: Vec::new(),
+            ..Default::default()
+        })
+        .unwrap();
         let request = reqwest::Client::new()
             .post(format!("http://{}/v1/attempts/b1/1/caches/lookup", intruder.server));
         let answer = request

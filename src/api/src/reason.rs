@@ -271,6 +271,9 @@ pub fn why(rollout: &RolloutHead) -> Option<String> {
     let started = match &rollout.start_reason {
         StartReason::Requested(text) => text.clone(),
         StartReason::Branch(branch) => Some(format!("pushes to {branch} deploy automatically")),
+        StartReason::Upload(branch) => {
+            Some(format!("an upload claims to be of {branch}, which deploys automatically"))
+        }
         StartReason::Follows(other) => Some(format!("{} follows {other}", rollout.environment)),
     };
     rollout.rollback_reason.as_ref().map(|reason| rollback(reason, compared)).or(ended).or(started)

@@ -67,7 +67,7 @@ pub enum Command {
     Preview(preview::PreviewArgs),
     /// Skips the waiting time of a rollout's current gate
     Promote(act::PromoteArgs),
-    /// Approves a rollout that waits for approval
+    /// Shows what a waiting rollout would change, and approves it
     Approve(act::ApproveArgs),
     /// Lets a waiting rollout start despite a freeze, for an emergency
     OverrideFreeze(act::OverrideFreezeArgs),

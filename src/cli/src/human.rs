@@ -127,6 +127,11 @@ fn skip_escape(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) {
     }
 }
 
+/// A commit, with a mark if only an uploader says that an artifact was built from it.
+pub fn commit(id: &str, is_claimed: bool) -> String {
+    if is_claimed { format!("{id} (claimed)") } else { id.to_owned() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -45,7 +45,7 @@ impl<T> Request<T> {
     }
 
     pub(crate) fn query(mut self, query: &impl Serialize) -> Self {
-        self.parts.query = given_fields(serde_json::json!(query));
+        self.parts.query.extend(given_fields(serde_json::json!(query)));
         self
     }
 

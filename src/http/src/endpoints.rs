@@ -215,6 +215,7 @@ pub fn documented() -> Vec<Documented> {
         of(may(P::Deploy, On::Body), routes!(reconfigurations::create)),
         of(may(P::Deploy, On::Body), routes!(reconfigurations::rotate)),
         of(READ, routes!(rollouts::get)),
+        of(READ, routes!(protections::review)),
         of(READ, routes!(analysis::get)),
         of(READ, routes!(distribution::spread)),
         of(SITE, routes!(distribution::ports)),

@@ -121,7 +121,8 @@ impl Run {
             files.tree_id(&commit).await.map_err(stop_for)?
         };
         let inputs = keys::inputs(&self.job.build, &sources, &system, text);
-        let mut lookup = Lookup { inputs, caches: Vec::new() };
+        let environments = file.deploy.keys().cloned().collect();
+        let mut lookup = Lookup { inputs, caches: Vec::new(), environments };
         if file.cache.is_empty() {
             return Ok(lookup);
         }

@@ -36,6 +36,8 @@ pub fn environment_view<T: ReadTables>(
     };
     Ok(EnvironmentView {
         members,
+        warnings: sharing_warnings(tables, &environment)?,
+        shares_with: environment.policy.shares_with.keys().map(ToString::to_string).collect(),
         name: environment.name.to_string(),
         protection: ProtectionView::of(environment.policy.protection),
         freeze_windows: environment.policy.freeze_windows.into_iter().map(Into::into).collect(),
@@ -51,6 +53,21 @@ pub fn environment_view<T: ReadTables>(
         created_at: environment.created_at.0,
         revision: environment.revision,
     })
+}
+
+/// A sentence for each environment that shares targets with `environment` without a permission.
+pub(crate) fn sharing_warnings<T: ReadTables>(
+    tables: &T,
+    environment: &Environment,
+) -> Result<Vec<String>, TablesError> {
+    let name = &environment.name;
+    let warning = |other| {
+        format!(
+            "code in {other} runs on targets of the protected environment {name}; separate them, \
+             or confirm it with `swell env edit {name} --share-with {other}`"
+        )
+    };
+    Ok(swell_rules::sharing::unconfirmed(tables, environment)?.into_iter().map(warning).collect())
 }
 
 /// The view of one deployment. `connected` is the set of all targets whose agents are

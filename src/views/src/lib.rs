@@ -14,6 +14,7 @@ pub mod members;
 pub mod placement;
 pub mod plan;
 mod plan_traffic;
+pub mod review;
 pub mod rollout;
 pub mod secret;
 pub mod services;

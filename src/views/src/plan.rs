@@ -99,6 +99,7 @@ pub fn plan_view<T: ReadTables>(
         commit: release.commit.to_string(),
         subject: None,
         git_ref: release.git_ref.clone(),
+        uploaded_by: release.uploaded_by.as_ref().map(|by| by.name.clone()),
         stable: planned.stable.as_ref().map(ToString::to_string),
         purpose: Open::Known(purpose),
         digest: planned.digest(&release.id).to_string(),
@@ -202,6 +203,7 @@ fn warnings<T: ReadTables>(
     }
 
     if let Some(environment) = tables.get::<Environment>(&key(environment.as_str()))? {
+        warnings.extend(crate::fleet::sharing_warnings(tables, &environment)?);
         match check_request(
             tables,
             &environment,

@@ -225,6 +225,7 @@ fn rollback_passes_a_freeze_and_an_approval_and_holds_the_build_that_ends_after_
         "always",
         "--from=1-59/20 * * * * *",
         "--until=*/10 * * * * *",
+        "--why=the freeze is over",
     ]);
     assert_reaches(&dev, "r4", "deployed");
     dev.wait_until("the window opens again", |dev| {

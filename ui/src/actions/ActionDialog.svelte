@@ -30,6 +30,7 @@
   let plan = $state.raw<Plan>();
   let planChoice = $state<PlanChoice>();
   let busy = $state(false);
+  let reviewed = $state(false);
   let problem = $state.raw<Problem>();
   let revealed = $state<string>();
   /** The consequences that the person has been shown, and the command that has them. */
@@ -45,7 +46,7 @@
   const input = $derived({ why: entered(why), choice: offersChoice ? choice : "", texts, checked, forced, urgent, plan });
   const needsReason = $derived(action.reason === "required" || forced || urgent || (checked && action.option?.needsReason));
   const command = $derived(shellLine(["swell", ...action.command(input), ...flag("--why", input.why)]));
-  const ready = $derived(!busy && (!action.plan || plan !== undefined));
+  const ready = $derived(!busy && (!action.plan || plan !== undefined) && (!action.review || reviewed));
 
   /** The request whose outcome is unknown. Repeating it under the same key cannot do the action twice. */
   let unanswered: { command: string; key: string } | undefined;
@@ -110,7 +111,7 @@
         {#if action.plan}
           <PlanChoice request={action.plan} onplan={(shown) => (plan = shown)} bind:this={planChoice} />
         {/if}
-        {#if action.change}<ChangeSummary {...action.change} />{/if}
+        {#if action.review}<ChangeSummary rollout={action.review} onshown={() => (reviewed = true)} />{/if}
         {#each fields.filter(({ when }) => !when) as field (field.name)}{@render entry(field)}{/each}
         {#if action.choice && offersChoice}
           <label class="field">

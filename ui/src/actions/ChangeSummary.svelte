@@ -1,27 +1,66 @@
-<!-- Shows the release that a person is asked to approve, and the commits by which it differs from the stable one. -->
+<!-- Shows what an approval covers: the origin of the release, its commits, and the settings, secrets and images that change. -->
 <script lang="ts">
+  import { api } from "../api/client";
+  import { query } from "../api/query.svelte";
+  import type { Difference } from "../api/types";
   import CommitsBetween from "../components/CommitsBetween.svelte";
-  import ReleaseCommit from "../components/ReleaseCommit.svelte";
-  import Sentence from "../components/Sentence.svelte";
-  import { numberOf } from "../text/format";
+  import Loaded from "../components/Loaded.svelte";
+  import Notice from "../components/Notice.svelte";
+  import { asSentence } from "../text/format";
 
-  let { release, stable }: { release: string; stable?: string | null } = $props();
+  let { rollout, onshown }: { rollout: string; onshown: () => void } = $props();
+
+  const id = $derived(rollout);
+  const review = query(() => api.GET("/v1/rollouts/{id}/review", { params: { path: { id } } }));
+
+  $effect(() => {
+    if (review.data) onshown();
+  });
 </script>
 
-<section class="surface" aria-label="Release">
-  <h3>{release}</h3>
-  <div class="rows"><ReleaseCommit {release} /></div>
-</section>
-{#if stable && stable !== release}
-  {const backward = $derived(numberOf(release) < numberOf(stable))}
-  <section class="surface" aria-label="Commits">
-    <h3>{backward ? `Commits of ${stable} that this takes back` : `Commits since ${stable}`}</h3>
-    <CommitsBetween from={backward ? release : stable} to={backward ? stable : release} />
+{#snippet changes(title: string, all: Difference[])}
+  <section class="surface" aria-label={title}>
+    <h3>{title}{all.length === 0 ? ": unchanged" : ""}</h3>
+    {#if all.length > 0}
+      <ul class="mono small">
+        {#each all as { path, from, to }, place (place)}
+          <li>
+            <bdi>{path}</bdi>:
+            {#if from !== null}<del class="muted"><bdi>{JSON.stringify(from)}</bdi></del> →{/if}
+            {#if to === null}removed{:else}<strong><bdi>{JSON.stringify(to)}</bdi></strong>{/if}
+          </li>
+        {/each}
+      </ul>
+    {/if}
   </section>
-  <p class="muted small">
-    <Sentence text={`Settings can change without a commit. \`swell diff ${stable} ${release}\` lists them.`} />
-  </p>
-{/if}
+{/snippet}
+
+<Loaded query={review}>
+  {#snippet children({ release, stable, origin, warnings, settings, secrets, images })}
+    {#each warnings as text, place (place)}<Notice {text} />{/each}
+    <section class="surface" aria-label="Origin">
+      <h3>Origin of {release.id}</h3>
+      <ul>
+        {#each origin as line, place (place)}<li>{asSentence(line)}</li>{/each}
+      </ul>
+    </section>
+    {#if stable && stable.id !== release.id}
+      <section class="surface" aria-label="Commits">
+        <h3>Commits since {stable.id}</h3>
+        <CommitsBetween from={stable.id} to={release.id} />
+      </section>
+      {#if !release.uploaded_by && !stable.uploaded_by}
+        <section class="surface" aria-label="Dropped commits">
+          <h3>Commits that this takes back</h3>
+          <CommitsBetween from={release.id} to={stable.id} />
+        </section>
+      {/if}
+    {/if}
+    {@render changes("Settings", settings)}
+    {@render changes("Secret versions", secrets)}
+    {@render changes("Images", images)}
+  {/snippet}
+</Loaded>
 
 <style>
   section {
@@ -32,5 +71,12 @@
     padding: 8px 16px;
     border-bottom: 1px solid var(--line);
     background: var(--page);
+  }
+  h3:last-child {
+    border-bottom: none;
+  }
+  ul {
+    padding: 8px 16px;
+    overflow-wrap: anywhere;
   }
 </style>

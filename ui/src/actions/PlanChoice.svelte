@@ -40,9 +40,11 @@
 
   $effect(() => onplan(plan.pending || plan.problem ? undefined : plan.data));
 
-  function describe({ id, git_ref, commit }: { id: string; git_ref: string; commit: string }) {
+  function describe({ id, git_ref, commit, uploaded_by }: Pick<Plan, "git_ref" | "commit" | "uploaded_by"> & { id: string }) {
+    const name = `${id}${quarantineOf(id) ? " (quarantined)" : ""}`;
+    if (uploaded_by) return `${name} · uploaded by ${uploaded_by}`;
     const subject = commitOf(pipeline, commit)?.subject.slice(0, 50) ?? shortHash(commit);
-    return `${id}${quarantineOf(id) ? " (quarantined)" : ""} · ${shortRef(git_ref).slice(0, 30)} · ${subject}`;
+    return `${name} · ${shortRef(git_ref).slice(0, 30)} · ${subject}`;
   }
 
   export function refresh() {

@@ -66,8 +66,8 @@ export interface Action {
   /** The label of an option that skips every bake, and needs a reason. */
   urgent?: string;
   plan?: PlanRequest;
-  /** A release that the dialog shows, with its commits since the stable one. */
-  change?: { release: string; stable?: string | null };
+  /** The id of a rollout whose changes the dialog shows. The action waits until they have loaded. */
+  review?: string;
   /** The arguments of the `swell` command that does the same, without the reason. */
   command(input: Input): string[];
   /** Tries the action. If something would stop or start empty, the dialog lists that and asks once more. */

@@ -4,14 +4,14 @@ import { api } from "../api/client";
 import type { Rollout } from "../api/types";
 import type { Action } from "./action.svelte";
 
-export const approve = ({ id, release, environment, stable }: Rollout): Action => ({
+export const approve = ({ id, release, environment }: Rollout): Action => ({
   label: "Approve",
   icon: BadgeCheck,
   title: `Approve rollout ${id}`,
   effect: `This records that you approve ${release} for ${environment}. The rollout starts once it has all approvals and nothing else blocks it. You cannot approve a release that you pushed or asked for.`,
   operation: "post /v1/rollouts/{id}/approve",
   reason: "optional",
-  change: { release, stable },
+  review: id,
   command: () => ["approve", id],
   async run({ why }, headers) {
     await api.POST("/v1/rollouts/{id}/approve", { params: { path: { id } }, body: { why }, headers });

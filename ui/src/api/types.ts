@@ -12,6 +12,7 @@ export type Addresses = Schemas["AddressesView"];
 export type Attempt = Schemas["AttemptView"];
 export type Build = Schemas["BuildView"];
 export type Deployment = Schemas["DeploymentView"];
+export type Difference = Schemas["DifferenceView"];
 export type Environment = Schemas["EnvironmentView"];
 export type FailedTarget = Schemas["TargetFailureView"];
 export type Flag = Schemas["FlagView"];

@@ -5,15 +5,24 @@
   import { shortHash } from "../text/format";
   import Icon from "./Icon.svelte";
 
-  let { pipeline, id, author = true }: { pipeline: string; id: string; author?: boolean } = $props();
+  interface Props {
+    pipeline: string;
+    id: string;
+    author?: boolean;
+    /** Whether only an uploader names this commit. Its subject and author are then not shown. */
+    claimed?: boolean;
+  }
+  let { pipeline, id, author = true, claimed = false }: Props = $props();
 
-  const commit = $derived(commitOf(pipeline, id));
+  const commit = $derived(claimed ? undefined : commitOf(pipeline, id));
 </script>
 
 <span class="row muted">
   <Icon icon={GitCommitHorizontal} size={15} />
   <span class="mono nowrap">{shortHash(id)}</span>
-  {#if commit}
+  {#if claimed}
+    <span class="truncate">claimed by an upload</span>
+  {:else if commit}
     <bdi class="subject truncate" title={commit.subject}>{commit.subject}</bdi>
     {#if author}<bdi class="author truncate">{commit.author}</bdi>{/if}
   {/if}

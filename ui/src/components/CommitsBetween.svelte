@@ -5,6 +5,7 @@
   import { asSentence, pipelineOf, shortHash } from "../text/format";
   import Few from "./Few.svelte";
   import Loaded from "./Loaded.svelte";
+  import Notice from "./Notice.svelte";
 
   let { from, to }: { from: string; to: string } = $props();
 
@@ -16,7 +17,8 @@
 </script>
 
 <Loaded query={between}>
-  {#snippet children({ commits, more, unavailable })}
+  {#snippet children({ commits, more, unavailable, warning })}
+    {#if warning}<Notice text={warning} />{/if}
     <Few items={commits} most={5} noun="commit" total={more ? Infinity : commits.length}>
       {#snippet children(shown)}
         <ul class="rows">

@@ -11,7 +11,7 @@
 </script>
 
 <div>
-  {#if found.data}<CommitLine pipeline={found.data.pipeline} id={found.data.commit} />{/if}
+  {#if found.data}<CommitLine pipeline={found.data.pipeline} id={found.data.commit} claimed={!!found.data.uploaded_by} />{/if}
 </div>
 
 <style>

@@ -291,7 +291,7 @@ mod tests {
             CacheAction::Offer {
                 build,
                 attempt,
-                lookup: Lookup { inputs: owner, caches: Vec::new() },
+                lookup: Lookup { inputs: owner, caches: Vec::new(), ..Default::default() },
                 intact: None,
             },
         )

@@ -25,6 +25,8 @@ pub struct ProtectionView {
     pub approvals: u32,
     /// The people who may approve. If empty, every developer may.
     pub approvers: BTreeSet<String>,
+    /// The people and service accounts whose uploaded artifacts may enter. If empty, no upload may.
+    pub uploaders: BTreeSet<String>,
     /// The developers who, like admins, may run commands, change flags and undeploy in the
     /// environment.
     pub operators: BTreeSet<String>,
@@ -39,9 +41,19 @@ impl ProtectionView {
             branches: protection.branches,
             approvals: protection.approvals,
             approvers: protection.approvers,
+            uploaders: protection.uploaders,
             operators: protection.operators,
         })
     }
+}
+
+/// Query of a change that may weaken a protection.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct WeakeningQuery {
+    /// Reason, recorded in the event log. Required if the change weakens a protection.
+    pub why: Option<String>,
 }
 
 /// A freeze window: a scheduled time in which no deploy starts.

@@ -1,6 +1,7 @@
 //! The API's view of a build: its state, its attempts, and what it waits for.
 
 pub mod cache;
+pub mod difference;
 pub mod egress;
 pub mod log;
 pub mod reason;
@@ -25,7 +26,7 @@ pub struct BuildView {
     pub id: String,
     /// Name of the pipeline.
     pub pipeline: String,
-    /// Commit that is built.
+    /// Commit that is built. For the cause `import`, it is only the claim of the uploader.
     pub commit: String,
     /// Git ref through which the commit was requested.
     pub git_ref: String,
@@ -73,6 +74,13 @@ pub struct BuildView {
     pub ended_at: Option<u64>,
     /// Revision, also sent as `ETag`.
     pub revision: u64,
+}
+
+impl BuildView {
+    /// Whether the artifact was built elsewhere, so that `commit` and `git_ref` are only claims.
+    pub fn is_upload(&self) -> bool {
+        self.cause == BuildCause::Import
+    }
 }
 
 /// Reason for a build.

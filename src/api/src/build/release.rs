@@ -14,6 +14,7 @@ use swell_values::{
 };
 use utoipa::{IntoParams, ToSchema};
 
+use super::difference::DifferenceView;
 use crate::open::Open;
 
 /// Output of a build.
@@ -31,6 +32,9 @@ pub struct ArtifactView {
     pub pipeline: String,
     /// Commit that the artifact was built from.
     pub commit: String,
+    /// Whether the artifact was built elsewhere. Nobody has then verified `commit`.
+    #[serde(default)]
+    pub uploaded: bool,
     /// Time at which the artifact was first stored.
     pub created_at: u64,
     /// Time at which the artifact's content was deleted.
@@ -46,6 +50,7 @@ impl From<Artifact> for ArtifactView {
             manifest: artifact.manifest.to_string(),
             pipeline: artifact.pipeline.to_string(),
             commit: artifact.commit.to_string(),
+            uploaded: artifact.is_uploaded,
             created_at: artifact.created_at.0,
             deleted_at: artifact.deleted_at.map(|at| at.0),
         }
@@ -69,6 +74,9 @@ pub struct ReleaseView {
     pub commit: String,
     /// Git ref through which the commit was requested.
     pub git_ref: String,
+    /// Who uploaded the artifact, if it was built elsewhere. `commit` and `git_ref` are then only
+    /// claims.
+    pub uploaded_by: Option<String>,
     /// Principal that requested the build.
     pub by: String,
     /// Time at which the release was created.
@@ -90,6 +98,7 @@ impl ReleaseView {
             build: release.build.to_string(),
             commit: release.commit.to_string(),
             git_ref: release.git_ref.clone(),
+            uploaded_by: release.uploaded_by.as_ref().map(|by| by.name.clone()),
             by: release.by.to_string(),
             created_at: release.created_at.0,
             file: None,
@@ -100,6 +109,27 @@ impl ReleaseView {
     pub fn full(release: Release) -> Self {
         Self { file: Some(Open::Known(release.file.clone())), ..Self::brief(&release) }
     }
+}
+
+/// What an approval of a rollout covers. `listCommits` has the commits between its two releases.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ReviewView {
+    /// The release of the rollout.
+    pub release: ReleaseView,
+    /// The release that it replaces. Null for a first deploy.
+    pub stable: Option<ReleaseView>,
+    /// Name of the environment.
+    pub environment: String,
+    /// Sentences that say who made the artifact, and from what.
+    pub origin: Vec<String>,
+    /// Sentences about everything that the commits do not show.
+    pub warnings: Vec<String>,
+    /// Changed keys of the pipeline file.
+    pub settings: Vec<DifferenceView>,
+    /// Changed version numbers of the secrets that services and tasks get.
+    pub secrets: Vec<DifferenceView>,
+    /// Changed digests of the images of the build and of the services.
+    pub images: Vec<DifferenceView>,
 }
 
 /// An OCI image in which builds can run.
@@ -154,6 +184,8 @@ pub struct CommitsView {
     pub more: bool,
     /// Why the commits between two releases cannot be listed. Null if they can.
     pub unavailable: Option<String>,
+    /// Why the list may not describe what the two releases contain. Null if both were built here.
+    pub warning: Option<String>,
 }
 
 /// Origin of an imported artifact.

@@ -88,6 +88,10 @@ pub fn summary(event: &Event) -> String {
         EventKind::FlagChanged => {
             format!("Flag {} of {pipeline} in {name} went from {from} to {to}", data(DataKey::Flag))
         }
+        EventKind::EnvironmentProtectionWeakened => {
+            let setting = data(DataKey::Setting);
+            format!("The protection of {name} was weakened: {setting} went from {from} to {to}")
+        }
         EventKind::EnvironmentWindowAdded => window("was set"),
         EventKind::EnvironmentWindowRemoved => window("was removed"),
         EventKind::EnvironmentWindowOpened => window("began"),

@@ -86,6 +86,7 @@ impl From<&Consequence> for ConsequenceView {
                 );
                 ("history_deleted", Some(pipeline), detail)
             }
+            Consequence::Weakens(loss) => ("weakens", None, format!("weaker protection, {loss}")),
             Consequence::SecretDeleted(name) => {
                 ("secret_deleted", None, format!("its value of the secret {name} is deleted"))
             }
@@ -155,6 +156,17 @@ pub struct LeftoversView {
 pub struct DryRun {
     /// Returns the response or error that the change would produce, without changing anything.
     pub dry_run: Option<bool>,
+}
+
+/// Query of the removal of an environment.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RemovalQuery {
+    /// Returns the response or error that the change would produce, without changing anything.
+    pub dry_run: Option<bool>,
+    /// Reason, recorded in the event log. Required if the environment is protected.
+    pub why: Option<String>,
 }
 
 /// The new name of a resource.

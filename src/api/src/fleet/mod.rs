@@ -55,6 +55,13 @@ pub struct EnvironmentView {
     /// Targets that match the selector. Their names are included only when the environment is
     /// created or fetched by name.
     pub members: TargetSet,
+    /// Other environments that may use the same targets while this one is protected.
+    #[serde(default)]
+    pub shares_with: Vec<String>,
+    /// Sentences about gaps in the protection. The response to a change also lists what the change
+    /// has weakened.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The freeze, if deploys are forbidden.
     pub frozen: Option<FreezeView>,
     /// Minimum duration of every bake.

@@ -86,6 +86,13 @@ pub struct EditEnvironment {
     /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
     /// Also turns shadow mode off.
     pub pause_inconclusive: Option<bool>,
+    /// Other environments that may (`true`) or may no longer (`false`) use the same targets while
+    /// this one is protected.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, bool>)]
+    pub shares_with: BTreeMap<EnvironmentName, bool>,
+    /// Reason, recorded in the event log. Required if the edit weakens a protection.
+    pub why: Option<String>,
     /// Changes the selector even if a service goes down, or an instance with data stops.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_outage: bool,

@@ -31,6 +31,9 @@ pub struct PlanView {
     pub subject: Option<String>,
     /// Git ref through which the commit was requested.
     pub git_ref: String,
+    /// Who uploaded the artifact, if it was built elsewhere. `commit` and `git_ref` are then only
+    /// claims.
+    pub uploaded_by: Option<String>,
     /// Release that the environment runs now.
     pub stable: Option<String>,
     /// Whether this is a deploy or a rollback.

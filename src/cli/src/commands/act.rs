@@ -1,7 +1,9 @@
 //! `swell promote | pause | resume | abort | retry`, `swell approve` and `swell override-freeze`:
 //! actions on an existing build or rollout.
 
-use super::{finish, hold};
+use std::io::{self, IsTerminal as _};
+
+use super::{choose, finish, hold, review::Review};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -129,6 +131,12 @@ pub async fn retry(context: &Context, args: RetryArgs) -> Result<Exit> {
 pub struct ApproveArgs {
     /// Id of the rollout, such as r7
     pub id: String,
+    /// Show what the approval would cover, without approving
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation in a terminal
+    #[arg(long, short)]
+    pub yes: bool,
     /// Comment, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
@@ -146,6 +154,18 @@ pub struct OverrideFreezeArgs {
 
 /// Runs `swell approve`.
 pub async fn approve(context: &Context, args: ApproveArgs) -> Result<Exit> {
+    let Review { text, value } = Review::read(context, &args.id).await?;
+    if args.dry_run {
+        context.output.result(&value, || text)?;
+        return Ok(Exit::Done);
+    }
+
+    if !args.yes && io::stdin().is_terminal() {
+        context.output.error_line(text);
+        choose::confirm(&format!("approve {}", args.id), false)?;
+    } else {
+        context.output.progress(text);
+    }
     let request = api::approve_rollout(&args.id, &Why { why: args.why });
     let_in(context, request, "is approved").await
 }

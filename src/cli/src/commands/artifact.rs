@@ -109,7 +109,7 @@ async fn list(context: &Context, args: ListArgs) -> Result<Exit> {
     let row = |artifact: ArtifactView| {
         let bytes = if artifact.deleted_at.is_some() { "deleted" } else { "stored" }.to_owned();
         let digest = human::short(&artifact.digest).to_owned();
-        let commit = human::short(&artifact.commit).to_owned();
+        let commit = human::commit(human::short(&artifact.commit), artifact.uploaded);
         [
             digest,
             artifact.pipeline,
@@ -140,7 +140,7 @@ async fn show(context: &Context, digest: &str) -> Result<Exit> {
         info([
             ("digest", artifact.digest),
             ("pipeline", artifact.pipeline),
-            ("commit", artifact.commit),
+            ("commit", human::commit(&artifact.commit, artifact.uploaded)),
             (
                 "size",
                 format!(

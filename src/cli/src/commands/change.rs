@@ -113,13 +113,13 @@ pub async fn rename(context: &Context, kind: Kind, args: RenameArgs) -> Result<E
 }
 
 /// Runs the `rm` subcommand for a resource of this kind.
-pub async fn remove(context: &Context, kind: Kind, args: RemoveArgs) -> Result<Exit> {
-    let request = match kind {
-        Kind::Environment => api::remove_environment(&args.name),
-        Kind::Pipeline => api::remove_pipeline(&args.name),
-        Kind::Repository => api::remove_repository(&args.name),
-        Kind::Target => api::remove_target(&args.name),
-    };
+pub async fn remove(
+    context: &Context,
+    kind: Kind,
+    args: RemoveArgs,
+    request_for: impl FnOnce(&str) -> Request<ImpactView>,
+) -> Result<Exit> {
+    let request = request_for(&args.name);
     Change::new("remove", kind, &args.name, request).run(context, args.flags).await
 }
 

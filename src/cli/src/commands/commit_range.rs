@@ -40,7 +40,7 @@ impl CommitRange {
         match self {
             Self::Known { added, dropped, .. } => json!({
                 "added": added.commits, "more_added": added.more, "dropped": dropped.commits, "more_dropped": dropped.more,
-                "unavailable": null,
+                "unavailable": null, "warning": added.warning,
             }),
             Self::Unknown(why) => {
                 json!({ "added": [], "more_added": false, "dropped": [], "more_dropped": false, "unavailable": why })
@@ -52,7 +52,10 @@ impl CommitRange {
     pub fn text(&self) -> String {
         match self {
             Self::Known { to, added, dropped } => {
-                paragraph(to, "adds", added) + &paragraph(to, "drops", dropped)
+                let Some(warning) = &added.warning else {
+return paragraph(to, "adds", added) + &paragraph(to, "drops", dropped);
+};
+format!("\nwarning: {}\n", human::one_line(warning, 300)) + &paragraph(to, "claims to add", added) + &paragraph(to, "claims to drop", dropped)
             }
             Self::Unknown(why) => {
                 format!("\ncommits are not listed: {}\n", human::one_line(why, 300))
@@ -67,8 +70,8 @@ async fn only_in(
     release: &ReleaseView,
     other: &ReleaseView,
 ) -> Result<CommitsView> {
-    if release.commit == other.commit {
-        return Ok(CommitsView { commits: Vec::new(), more: false, unavailable: None });
+    if release.commit == other.commit && release.artifact == other.artifact {
+        return Ok(CommitsView { commits: Vec::new(), more: false, unavailable: None, warning: None });
     }
     let query =
         CommitQuery { ids: None, from: Some(parse(&other.id)?), to: Some(parse(&release.id)?) };

@@ -50,6 +50,8 @@ pub enum EnvCommand {
     Unprotect {
         /// Name of the environment
         name: String,
+        #[command(flatten)]
+        reason: protect::WeakeningArgs,
     },
     /// Manages freeze windows: scheduled times in which no deploy starts
     #[command(subcommand)]
@@ -57,7 +59,12 @@ pub enum EnvCommand {
     /// Renames an environment that runs nothing
     Rename(change::RenameArgs),
     /// Removes an environment that runs nothing
-    Rm(change::RemoveArgs),
+    Rm {
+        #[command(flatten)]
+        args: change::RemoveArgs,
+        #[command(flatten)]
+        reason: protect::WeakeningArgs,
+    },
     /// Forbids deploys to an environment; rollbacks stay possible
     Freeze {
         /// Name of the environment
@@ -134,6 +141,14 @@ pub struct EditArgs {
     /// decide
     #[arg(long, group = "edits", value_name = "ACTION")]
     pub inconclusive: Option<Inconclusive>,
+    /// Let this other environment use the same targets while this one is protected; can be repeated
+    #[arg(long, group = "edits", value_name = "ENVIRONMENT")]
+    pub share_with: Vec<String>,
+    /// End such a permission; can be repeated
+    #[arg(long, group = "edits", value_name = "ENVIRONMENT")]
+    pub stop_sharing_with: Vec<String>,
+    #[command(flatten)]
+    pub reason: protect::WeakeningArgs,
     #[command(flatten)]
     pub flags: ChangeArgs,
 }
@@ -146,7 +161,10 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
         EnvCommand::Show { name } => return show(context, &client, &name).await,
         EnvCommand::Edit(args) => return edit(context, args).await,
         EnvCommand::Rename(args) => return change::rename(context, Kind::Environment, args).await,
-        EnvCommand::Rm(args) => return change::remove(context, Kind::Environment, args).await,
+        EnvCommand::Rm { args, reason } => {
+            let request = |name: &str| api::remove_environment(name, &reason.query());
+            return change::remove(context, Kind::Environment, args, request).await;
+        }
         EnvCommand::Create(args) => api::create_environment(&CreateEnvironment {
             name: parse(&args.name)?,
             selector: args.select.into_iter().collect(),
@@ -163,9 +181,11 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
             api::freeze_environment(&name, &FreezeEnvironment { why })
         }
         EnvCommand::Unfreeze { name } => api::unfreeze_environment(&name),
-        EnvCommand::Protect(args) => api::protect_environment(&args.name, &args.request()),
-        EnvCommand::Unprotect { name } => {
-            api::protect_environment(&name, &ProtectionView::default())
+        EnvCommand::Protect(args) => {
+            api::protect_environment(&args.name, &args.request(), &args.reason.query())
+        }
+        EnvCommand::Unprotect { name, reason } => {
+            api::protect_environment(&name, &ProtectionView::default(), &reason.query())
         }
         EnvCommand::Window(command) => protect::window_request(command),
         EnvCommand::Unquarantine { name, release } => api::clear_quarantine(&name, &release),
@@ -177,6 +197,11 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
 }
 
 async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
+    let mut shares_with = BTreeMap::new();
+    for other in args.share_with.iter().chain(&args.stop_sharing_with) {
+        shares_with.insert(parse(other)?, !args.stop_sharing_with.contains(other));
+    }
+
     let selector = BTreeMap::from_iter(args.select);
     let settings = EditEnvironment {
         selector: (args.select_all || !selector.is_empty()).then_some(selector),
@@ -184,6 +209,8 @@ async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
         max_first_wave: args.max_first_wave,
         pause_inconclusive: args.inconclusive.map(|action| action == Inconclusive::Pause),
         allow_outage: args.allow_outage,
+        shares_with,
+        why: args.reason.why,
     };
     let request = api::edit_environment(&args.name, &settings);
     Change::edit(Kind::Environment, &args.name, request).run(context, args.flags).await

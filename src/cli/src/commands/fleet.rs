@@ -128,7 +128,9 @@ pub async fn run(context: &Context, command: FleetCommand) -> Result<Exit> {
             Change::new("relabel", Kind::Target, &name, request).run(context, flags).await
         }
         FleetCommand::Rename(args) => change::rename(context, Kind::Target, args).await,
-        FleetCommand::Rm(args) => change::remove(context, Kind::Target, args).await,
+        FleetCommand::Rm(args) => {
+            change::remove(context, Kind::Target, args, api::remove_target).await
+        }
     }
 }
 

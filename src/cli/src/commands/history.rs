@@ -85,7 +85,9 @@ fn tagged(item: &Answer<FollowedResource>) -> Value {
 fn row(resource: FollowedResource, now: u64) -> [String; 7] {
     match resource {
         FollowedResource::Build(build) => {
-            let what = format!("build {} {}", build.pipeline, human::short(&build.commit));
+            let kind = if build.is_upload() { "upload" } else { "build" };
+            let commit = human::commit(human::short(&build.commit), build.is_upload());
+            let what = format!("{kind} {} {commit}", build.pipeline);
             let place = short_ref(&build.git_ref).to_owned();
             [
                 build.id,

@@ -33,6 +33,7 @@ pub mod logs;
 pub mod man;
 mod placements;
 mod printed_lines;
+mod review;
 mod skipped_deploys;
 pub mod status;
 pub mod test_results;

@@ -125,7 +125,9 @@ pub async fn run(context: &Context, command: PipelineCommand) -> Result<Exit> {
         PipelineCommand::Show { name } => show(context, &name).await,
         PipelineCommand::Edit(args) => edit(context, args).await,
         PipelineCommand::Rename(args) => change::rename(context, Kind::Pipeline, args).await,
-        PipelineCommand::Rm(args) => change::remove(context, Kind::Pipeline, args).await,
+        PipelineCommand::Rm(args) => {
+            change::remove(context, Kind::Pipeline, args, api::remove_pipeline).await
+        }
     }
 }
 

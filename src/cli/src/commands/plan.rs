@@ -63,11 +63,12 @@ fn changes_nothing(plan: &PlanView) -> bool {
 /// The plan as text.
 fn text(plan: &PlanView) -> String {
     let subject = plan.subject.as_ref().map(|subject| format!(": {subject}")).unwrap_or_default();
-    let source = format!(
-        "built from {} at {}{subject}",
-        short_ref(&plan.git_ref),
-        human::short(&plan.commit)
-    );
+    let origin = match &plan.uploaded_by {
+        Some(uploader) => format!("uploaded by {uploader}, who claims"),
+        None => "built from".to_owned(),
+    };
+    let source =
+        format!("{origin} {} at {}{subject}", short_ref(&plan.git_ref), human::short(&plan.commit));
     let mut lines = vec![headline(plan), source];
     if let Some(blocked) = &plan.blocked {
         lines.push(format!("blocked: {blocked}"));

@@ -3,11 +3,25 @@
 
 use crate::{context::Context, human};
 use swell_api::{
-    access::protection::{AddWindow, ProtectionView},
+    access::protection::{AddWindow, ProtectionView, WeakeningQuery},
     fleet::EnvironmentView,
 };
 use swell_client::{Request, api};
 use swell_values::units::Millis;
+
+/// The flag of every command that may weaken a protection.
+#[derive(Debug, clap::Args)]
+pub struct WeakeningArgs {
+    /// Reason, recorded in the event log; required if the change weakens a protection
+    #[arg(long, value_name = "TEXT")]
+    pub why: Option<String>,
+}
+
+impl WeakeningArgs {
+    pub(super) fn query(&self) -> WeakeningQuery {
+        WeakeningQuery { why: self.why.clone() }
+    }
+}
 
 /// Arguments of `swell env protect`.
 #[derive(Debug, clap::Args)]
@@ -37,6 +51,12 @@ pub struct ProtectArgs {
     /// environment; can be repeated
     #[arg(long = "operator", group = "demands", value_name = "NAME")]
     pub operators: Vec<String>,
+    /// A person or service account whose uploaded artifacts may enter; can be repeated [default:
+    /// nobody]
+    #[arg(long = "uploader", group = "demands", value_name = "NAME")]
+    pub uploaders: Vec<String>,
+    #[command(flatten)]
+    pub reason: WeakeningArgs,
 }
 
 impl ProtectArgs {
@@ -48,6 +68,7 @@ impl ProtectArgs {
             healthy_for_ms: self.healthy_for.unwrap_or_default().0,
             approvals: self.approvals.unwrap_or((!self.approvers.is_empty()).into()),
             approvers: self.approvers.iter().cloned().collect(),
+            uploaders: self.uploaders.iter().cloned().collect(),
             operators: self.operators.iter().cloned().collect(),
         }
     }
@@ -72,6 +93,8 @@ pub enum WindowCommand {
         /// Time zone of --from and --until, such as Europe/Berlin
         #[arg(long, value_name = "ZONE", default_value = "UTC")]
         time_zone: String,
+        #[command(flatten)]
+        reason: WeakeningArgs,
     },
     /// Removes a freeze window
     Rm {
@@ -79,17 +102,21 @@ pub enum WindowCommand {
         environment: String,
         /// Name of the window
         name: String,
+        #[command(flatten)]
+        reason: WeakeningArgs,
     },
 }
 
 /// The request that carries out `command`.
 pub(super) fn window_request(command: WindowCommand) -> Request<EnvironmentView> {
     match command {
-        WindowCommand::Add { environment, name, from, until, time_zone } => {
+        WindowCommand::Add { environment, name, from, until, time_zone, reason } => {
             let window = AddWindow { name, from, until, time_zone: Some(time_zone) };
-            api::add_freeze_window(&environment, &window)
+            api::add_freeze_window(&environment, &window, &reason.query())
         }
-        WindowCommand::Rm { environment, name } => api::remove_freeze_window(&environment, &name),
+        WindowCommand::Rm { environment, name, reason } => {
+            api::remove_freeze_window(&environment, &name, &reason.query())
+        }
     }
 }
 
@@ -140,8 +167,10 @@ pub(super) fn lines(
                     .collect::<Vec<_>>()
                     .join(", "),
             ),
+            ("uploaders", list(&protection.uploaders)),
         ]);
     }
+    lines.push(("shares with", environment.shares_with.join(", ")));
 
     lines.extend(environment.freeze_windows.iter().map(|window| {
         let (state, at) = if window.active {
@@ -160,5 +189,6 @@ pub(super) fn lines(
             ),
         )
     }));
+    lines.extend(environment.warnings.iter().map(|warning| ("warning", warning.clone())));
     lines
 }

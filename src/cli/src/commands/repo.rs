@@ -86,7 +86,9 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
             return Change::edit(Kind::Repository, &name, request).run(context, flags).await;
         }
         RepoCommand::Rename(args) => return change::rename(context, Kind::Repository, args).await,
-        RepoCommand::Rm(args) => return change::remove(context, Kind::Repository, args).await,
+        RepoCommand::Rm(args) => {
+            return change::remove(context, Kind::Repository, args, api::remove_repository).await;
+        }
         RepoCommand::Protect(ProtectionArgs { name, branch }) => {
             change_protection(context, api::protect_branch(&name, &BranchPattern { branch }))
                 .await?

@@ -124,7 +124,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                         build.cause
                     ),
                 ),
-                ("commit", build.commit.clone()),
+                ("commit", human::commit(&build.commit, build.is_upload())),
                 ("artifact", build.artifact.clone().unwrap_or_default()),
                 ("unchanged since", build.unchanged_since.clone().unwrap_or_default()),
                 ("waiting for", build.waits_for.clone().unwrap_or_default()),
@@ -294,9 +294,11 @@ pub async fn release(context: &Context, id: &str) -> Result<Exit> {
     let not_deployed = skipped_deploys::text(&client, Some(id)).await;
 
     context.output.result(&value, || {
+        let commit = human::commit(&release.commit, release.uploaded_by.is_some());
         info([
             ("release", release.id),
-            ("commit", format!("{} ({})", release.commit, release.git_ref)),
+            ("commit", format!("{commit} ({})", release.git_ref)),
+            ("uploaded by", release.uploaded_by.unwrap_or_default()),
             ("artifact", release.artifact),
             ("build", release.build),
             (

@@ -49,7 +49,7 @@ fn build(old: Option<&BuildView>, new: &BuildView) -> Vec<String> {
             "{}: building {} {} ({})",
             new.id,
             new.pipeline,
-            human::short(&new.commit),
+            human::commit(human::short(&new.commit), new.is_upload()),
             short_ref(&new.git_ref)
         ));
     }

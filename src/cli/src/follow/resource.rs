@@ -255,7 +255,7 @@ fn build_sentence(build: &BuildView) -> String {
         "{}: {} {} ({})",
         build.id,
         build.pipeline,
-        human::short(&build.commit),
+        human::commit(human::short(&build.commit), build.is_upload()),
         short_ref(&build.git_ref)
     );
     if build.cancel_requested && !build.ended {

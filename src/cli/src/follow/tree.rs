@@ -59,7 +59,7 @@ impl Tree {
         let state = output.state(resource.state());
         match resource {
             FollowedResource::Build(build) => {
-                let commit = human::short(&build.commit);
+                let commit = human::commit(human::short(&build.commit), build.is_upload());
                 self.head.set_message(format!(
                     "{} {} {commit}  {state}  {passed}",
                     build.id, build.pipeline

@@ -126,6 +126,7 @@ pub fn fine(seen: &Seen) -> Reply {
             json!({ "items": [rollout()], "next": null })
         }
         (_, ["v1", "builds", ..] | ["v1", "pipelines", _, "artifacts"]) => build(),
+        (_, ["v1", "rollouts", _, "review"]) => json!({ "release": { "id": "shop@12" } }),
         (_, ["v1", "rotations"]) => json!({ "rollout": rollout(), "queued": false }),
         (_, ["v1", "rollouts" | "rollbacks" | "reconfigurations", ..]) => rollout(),
         (_, ["v1", "plans"]) => {
@@ -181,7 +182,8 @@ const RUNS: &[&[&str]] = &[
     &["undeploy", "shop", "--env", "production"],
     &["preview", "r7"],
     &["promote", "r7"],
-    &["approve", "r7"],
+    &["approve", "r7", "--yes"],
+    &["approve", "r7", "--dry-run"],
     &["override-freeze", "r7", "--why", "outage"],
     &["run", "shop", "--task", "migrate"],
     &["hold", "set", "shop", "-e", "production"],

@@ -2,7 +2,7 @@
 
 use crate::request::Request;
 use swell_api::{
-    access::protection::{AddWindow, ProtectionView},
+    access::protection::{AddWindow, ProtectionView, WeakeningQuery},
     fleet::{
         DeploymentView, EnvironmentView,
         lifecycle::{ImpactView, Rename},
@@ -37,8 +37,8 @@ pub fn get_environment(name: &str) -> Request<EnvironmentView> {
 }
 
 /// Removes an environment in which nothing is deployed.
-pub fn remove_environment(name: &str) -> Request<ImpactView> {
-    Request::delete("/v1/environments/{name}", &[name])
+pub fn remove_environment(name: &str, query: &WeakeningQuery) -> Request<ImpactView> {
+    Request::delete("/v1/environments/{name}", &[name]).query(query)
 }
 
 /// Lists the deployments of an environment, by pipeline: health, stable release, open rollout,
@@ -69,13 +69,21 @@ pub fn freeze_environment(name: &str, body: &FreezeEnvironment) -> Request<Envir
 }
 
 /// Adds a freeze window.
-pub fn add_freeze_window(name: &str, body: &AddWindow) -> Request<EnvironmentView> {
-    Request::post("/v1/environments/{name}/freeze-windows", &[name]).json(body)
+pub fn add_freeze_window(
+    name: &str,
+    body: &AddWindow,
+    query: &WeakeningQuery,
+) -> Request<EnvironmentView> {
+    Request::post("/v1/environments/{name}/freeze-windows", &[name]).json(body).query(query)
 }
 
 /// Removes a freeze window.
-pub fn remove_freeze_window(name: &str, window: &str) -> Request<EnvironmentView> {
-    Request::delete("/v1/environments/{name}/freeze-windows/{window}", &[name, window])
+pub fn remove_freeze_window(
+    name: &str,
+    window: &str,
+    query: &WeakeningQuery,
+) -> Request<EnvironmentView> {
+    Request::delete("/v1/environments/{name}/freeze-windows/{window}", &[name, window]).query(query)
 }
 
 /// Binds an instance with data to another target, once it has stopped or its target is removed.
@@ -84,8 +92,12 @@ pub fn move_instance(name: &str, body: &MoveInstance) -> Request<ImpactView> {
 }
 
 /// Replaces an environment's requirements for releases.
-pub fn protect_environment(name: &str, body: &ProtectionView) -> Request<EnvironmentView> {
-    Request::post("/v1/environments/{name}/protection", &[name]).json(body)
+pub fn protect_environment(
+    name: &str,
+    body: &ProtectionView,
+    query: &WeakeningQuery,
+) -> Request<EnvironmentView> {
+    Request::post("/v1/environments/{name}/protection", &[name]).json(body).query(query)
 }
 
 /// Allows a quarantined release to be deployed to the environment again.

@@ -2,6 +2,7 @@
 
 use crate::request::Request;
 use swell_api::{
+    build::release::ReviewView,
     fleet::{DeploymentView, distribution::SpreadView},
     page::Page,
     request::Why,
@@ -57,6 +58,11 @@ pub fn get_rollout(id: &str) -> Request<RolloutView> {
 /// Aborts a rollout, reverts what it changed, and puts automatic deploys on hold.
 pub fn abort_rollout(id: &str, body: &Why) -> Request<RolloutView> {
     Request::post("/v1/rollouts/{id}/abort", &[id]).json(body)
+}
+
+/// Shows what an approval of a rollout covers.
+pub fn get_rollout_review(id: &str) -> Request<ReviewView> {
+    Request::get("/v1/rollouts/{id}/review", &[id])
 }
 
 /// Approves a rollout that waits for approval.

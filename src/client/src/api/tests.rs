@@ -54,7 +54,10 @@ fn planted_mistake_in_an_operation_is_caught() {
 #[test]
 fn argument_cannot_leave_its_place_in_the_url() {
     assert_eq!(get_release("shop@1/../a?b#%").target(), "/v1/releases/shop@1%2F..%2Fa%3Fb%23%25");
-    assert_eq!(remove_freeze_window("live", "..").target(), "/v1/environments/live/freeze-windows");
+    assert_eq!(
+        remove_freeze_window("live", "..", &Default::default()).target(),
+        "/v1/environments/live/freeze-windows"
+    );
 
     let filter = TargetFilter {
         zone: Some("a&b=+".to_owned()),

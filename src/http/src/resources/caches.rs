@@ -100,8 +100,8 @@ async fn look_up(
     lookup: Lookup,
 ) -> Result<Offer, Problem> {
     let mut intact = None;
-    if let Some(found) =
-        app.read_here(|view| Ok(Scopes::of(view, &build)?.unchanged(view, lookup.inputs)?))?
+    if let Some(found) = app
+        .read_here(|view| Ok(Scopes::of(view, &build, &lookup)?.unchanged(view, lookup.inputs)?))?
     {
         // Check that the artifact is still stored: a cluster restored from a backup has only a few
         // of its artifacts.

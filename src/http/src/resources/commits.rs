@@ -47,6 +47,7 @@ pub async fn list(
     let pipeline: Pipeline = app.read_here(|view| {
         existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))
     })?;
+    let mut warning = None;
     let mut commits = match query {
         CommitQuery { ids: Some(ids), from: None, to: None } => {
             let ids: Vec<CommitId> =
@@ -61,9 +62,13 @@ pub async fn list(
             if from.pipeline == name && to.pipeline == name =>
         {
             let ends = [
-                releases::live_or_archived(&app, from).await?.commit,
-                releases::live_or_archived(&app, to).await?.commit,
+                releases::live_or_archived(&app, from).await?,
+                releases::live_or_archived(&app, to).await?,
             ];
+            let upload = ends.iter().rfind(|release| release.uploaded_by.is_some());
+            warning = upload.map(|upload| format!("{} was uploaded, so its commits are only claimed", upload.id));
+
+            let ends = ends.map(|release| release.commit);
             let between = async |files: CommitFiles| {
                 files.between(&ends[0], &ends[1], BETWEEN_MAX + 1).await.ok()
             };
@@ -71,11 +76,7 @@ pub async fn list(
                 let why = format!(
                     "the repository of {name} lacks a commit of these releases, or cannot be read now"
                 );
-                return Ok(Json(CommitsView {
-                    commits: Vec::new(),
-                    more: false,
-                    unavailable: Some(why),
-                }));
+                return Ok(Json(CommitsView { commits: Vec::new(), more: false, unavailable: Some(why), warning }));
             };
             commits
         }
@@ -99,7 +100,7 @@ pub async fn list(
     Ok(Json(CommitsView {
         commits: commits.into_iter().map(view).collect(),
         more,
-        unavailable: None,
+        unavailable: None, warning,
     }))
 }
 

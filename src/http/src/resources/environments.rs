@@ -14,6 +14,7 @@ use crate::{
 use swell_api::{
     fleet::{
         DeploymentView, EnvironmentView,
+        lifecycle::ConsequenceView,
         requests::{CreateEnvironment, DeploymentFilter, FreezeEnvironment},
         targets::NAMED_MAX,
     },
@@ -21,7 +22,7 @@ use swell_api::{
 };
 use swell_raft::View;
 use swell_records::{
-    command::Outcome,
+    command::{Action, Outcome},
     fleet::{Environment, EnvironmentAction, PolicyLimits},
     rollout::{Deployment, DeploymentByPipeline, deployment_key},
     tables::{Key, ReadTables, key},
@@ -84,6 +85,31 @@ pub(super) fn changed(
     outcome: &Outcome,
 ) -> Result<Answer<EnvironmentView>, Problem> {
     Ok(app.read_here(|view| shown(view, name, 0))?.after(outcome))
+}
+
+/// Makes a change that may weaken a protection. The response has a warning for each loss.
+pub(super) async fn change_policy(
+    app: &App,
+    caller: Caller,
+    guards: Guards,
+    name: &EnvironmentName,
+    action: Action,
+) -> Result<Answer<EnvironmentView>, Problem> {
+    let tried = action.clone();
+    let principal = caller.0.clone();
+    let losses = app
+        .read_latest(move |view| Ok(swell_rules::apply::effects(view, &tried, &principal)?))
+        .await?;
+    let outcome = app.propose(caller, guards, action).await?;
+
+    app.read_here(|view| {
+        let environment: Environment =
+            existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+        let mut shown = environment_view(view, environment, 0)?;
+        shown.warnings.extend(losses.iter().map(|loss| ConsequenceView::from(loss).detail));
+        let revision = shown.revision;
+        Ok(Answer::read(view, shown, Some(revision)).after(&outcome))
+    })
 }
 
 fn shown(

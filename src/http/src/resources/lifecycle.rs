@@ -17,7 +17,7 @@ use crate::{
 };
 use swell_api::{
     fleet::{
-        lifecycle::{DryRun, ImpactView, LeftoverKind, LeftoversView, Rename},
+        lifecycle::{DryRun, ImpactView, LeftoverKind, LeftoversView, RemovalQuery, Rename},
         requests::{DrainTarget, EditEnvironment, Undeploy},
         targets::NAMED_MAX,
     },
@@ -118,10 +118,24 @@ pub async fn edit_environment(
     At(name): At<EnvironmentName>,
     Body(edit): Body<EditEnvironment>,
 ) -> Impact {
-    let EditEnvironment { selector, min_bake, max_first_wave, pause_inconclusive, allow_outage } =
-        edit;
-    let edit =
-        EnvironmentEdit { selector, min_bake, max_first_wave, pause_inconclusive, allow_outage };
+    let EditEnvironment {
+        selector,
+        min_bake,
+        max_first_wave,
+        pause_inconclusive,
+        allow_outage,
+        shares_with,
+        why,
+    } = edit;
+    let edit = EnvironmentEdit {
+        selector,
+        min_bake,
+        max_first_wave,
+        pause_inconclusive,
+        allow_outage,
+        shares_with,
+        why,
+    };
     change.make(EnvironmentAction::Edit { name, edit }).await
 }
 
@@ -141,10 +155,17 @@ pub async fn rename_environment(
 /// Removes an environment in which nothing is deployed. Its targets stay in the fleet.
 #[utoipa::path(
     delete, path = "/v1/environments/{name}", operation_id = "removeEnvironment", tag = "environments",
-    params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
+    params(("name" = String, Path), RemovalQuery), responses((status = OK, body = ImpactView)),
 )]
-pub async fn remove_environment(change: Change, At(name): At<EnvironmentName>) -> Impact {
-    change.make(EnvironmentAction::Remove { name }).await
+pub async fn remove_environment(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    At(name): At<EnvironmentName>,
+    Params(RemovalQuery { dry_run, why }): Params<RemovalQuery>,
+) -> Impact {
+    let change = Change { app, caller, guards, is_dry_run: dry_run == Some(true) };
+    change.make(EnvironmentAction::Remove { name, why }).await
 }
 
 /// Stops a pipeline in an environment. Its routes are removed first, and then its instances are

@@ -71,6 +71,7 @@ pub async fn create(
     let (mut plan, pipeline, commit) = read.await?;
     // A rollback must not wait for a remote repository.
     if let Some(pipeline) = pipeline.filter(|pipeline| matches!(pipeline.source, Source::Hosted(_)))
+        && plan.uploaded_by.is_none()
     {
         plan.subject = commits::described(&app, &pipeline, &[commit], SUBJECT_WITHIN)
             .await

@@ -3,30 +3,41 @@
 
 use axum::extract::State;
 
-use super::{environments::changed, rollouts::act};
+use super::{
+    environments::{change_policy, changed},
+    releases,
+    rollouts::act,
+};
 use crate::{
-    app::{Answer, App},
+    app::{Answer, App, existing},
     auth::caller::Caller,
-    input::{At, Body, Guards},
+    input::{At, Body, Guards, Params},
     problem::Problem,
 };
 use swell_api::{
-    access::protection::{AddWindow, ProtectionView},
+    access::protection::{AddWindow, ProtectionView, WeakeningQuery},
+    build::release::ReviewView,
     fleet::EnvironmentView,
     request::Why,
     rollout::RolloutView,
 };
-use swell_records::protection::{FreezeWindow, Period, Promotion, Protection, ProtectionAction};
+use swell_records::{
+    protection::{FreezeWindow, Period, Promotion, Protection, ProtectionAction},
+    rollout::RolloutHead,
+    tables::key,
+};
 use swell_system::cron::window_at;
 use swell_values::{
     ids::{EnvironmentName, PipelineName, RolloutId},
+    subject::Subject,
     units::{Millis, Timestamp},
 };
+use swell_views::review::review_view;
 
 /// Replaces an environment's requirements for releases. An empty object removes its protection.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/protection", operation_id = "protectEnvironment", tag = "environments",
-    params(("name" = String, Path)),
+    params(("name" = String, Path), WeakeningQuery),
     request_body = ProtectionView,
     responses((status = OK, body = EnvironmentView)),
 )]
@@ -35,9 +46,18 @@ pub async fn protect(
     caller: Caller,
     guards: Guards,
     At(name): At<EnvironmentName>,
+    Params(WeakeningQuery { why }): Params<WeakeningQuery>,
     Body(wanted): Body<ProtectionView>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let ProtectionView { branches, from, healthy_for_ms, approvals, approvers, operators } = wanted;
+    let ProtectionView {
+        branches,
+        from,
+        healthy_for_ms,
+        approvals,
+        approvers,
+        uploaders,
+        operators,
+    } = wanted;
     let promotion = match from.map(|from| from.parse::<EnvironmentName>()) {
         Some(Ok(from)) => Some(Promotion { from, healthy_for: Millis(healthy_for_ms) }),
         None if healthy_for_ms == 0 => None,
@@ -49,22 +69,16 @@ pub async fn protect(
         }
     };
 
-    let protection = Protection { branches, promotion, approvals, approvers, operators };
-    let outcome = app
-        .propose(
-            caller,
-            guards,
-            ProtectionAction::Protect { environment: name.clone(), protection },
-        )
-        .await?;
-    changed(&app, &name, &outcome)
+    let protection = Protection { branches, promotion, approvals, approvers, uploaders, operators };
+    let action = ProtectionAction::Protect { environment: name.clone(), protection, why };
+    change_policy(&app, caller, guards, &name, action.into()).await
 }
 
 /// Adds a freeze window. A deploy that becomes due during the window waits until it ends. Rollbacks
 /// do not wait.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/freeze-windows", operation_id = "addFreezeWindow", tag = "environments",
-    params(("name" = String, Path)),
+    params(("name" = String, Path), WeakeningQuery),
     request_body = AddWindow,
     responses((status = OK, body = EnvironmentView)),
 )]
@@ -73,6 +87,7 @@ pub async fn add_window(
     caller: Caller,
     guards: Guards,
     At(environment): At<EnvironmentName>,
+    Params(WeakeningQuery { why }): Params<WeakeningQuery>,
     Body(AddWindow { name, from, until, time_zone }): Body<AddWindow>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
     let time_zone = time_zone.unwrap_or_else(|| "UTC".to_owned());
@@ -82,20 +97,14 @@ pub async fn add_window(
         .map_err(|error| Problem::unprocessable(error.to_string(), hint))?;
     let period = Period { from: Timestamp(begins), until: Timestamp(ends) };
     let window = FreezeWindow { name, from, until, time_zone, period, is_open: period.from <= now };
-    let outcome = app
-        .propose(
-            caller,
-            guards,
-            ProtectionAction::AddWindow { environment: environment.clone(), window },
-        )
-        .await?;
-    changed(&app, &environment, &outcome)
+    let action = ProtectionAction::AddWindow { environment: environment.clone(), window, why };
+    change_policy(&app, caller, guards, &environment, action.into()).await
 }
 
 /// Removes a freeze window.
 #[utoipa::path(
     delete, path = "/v1/environments/{name}/freeze-windows/{window}", operation_id = "removeFreezeWindow", tag = "environments",
-    params(("name" = String, Path), ("window" = String, Path)),
+    params(("name" = String, Path), ("window" = String, Path), WeakeningQuery),
     responses((status = OK, body = EnvironmentView)),
 )]
 pub async fn remove_window(
@@ -103,15 +112,10 @@ pub async fn remove_window(
     caller: Caller,
     guards: Guards,
     At((environment, name)): At<(EnvironmentName, String)>,
+    Params(WeakeningQuery { why }): Params<WeakeningQuery>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let outcome = app
-        .propose(
-            caller,
-            guards,
-            ProtectionAction::RemoveWindow { environment: environment.clone(), name },
-        )
-        .await?;
-    changed(&app, &environment, &outcome)
+    let action = ProtectionAction::RemoveWindow { environment: environment.clone(), name, why };
+    change_policy(&app, caller, guards, &environment, action.into()).await
 }
 
 /// Stops automatic deploys of a pipeline to an environment. A manual rollback sets the same hold.
@@ -155,6 +159,25 @@ pub async fn lift_hold(
         .propose(caller, guards, ProtectionAction::LiftHold { environment: name.clone(), pipeline })
         .await?;
     changed(&app, &name, &outcome)
+}
+
+/// Shows what an approval of a rollout covers: the origin of its release, and the settings, secrets
+/// and images that change.
+#[utoipa::path(
+    get, path = "/v1/rollouts/{id}/review", operation_id = "getRolloutReview", tag = "rollouts",
+    params(("id" = String, Path)),
+    responses((status = OK, body = ReviewView)),
+)]
+pub async fn review(
+    State(app): State<App>,
+    At(id): At<RolloutId>,
+) -> Result<Answer<ReviewView>, Problem> {
+    app.read(move |view| {
+        let rollout: RolloutHead = existing(view, &key(id.0), || Subject::Rollout(id))?;
+        let release = releases::of(view, &rollout.release)?;
+        Ok(Answer::read(view, review_view(view, &rollout, &release)?, None))
+    })
+    .await
 }
 
 /// Approves a rollout that waits for approval. You cannot approve a release that you pushed or

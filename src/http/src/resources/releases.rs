@@ -126,9 +126,8 @@ async fn newest(
         let read = archive::page::<Release>(app, ArchiveKind::Releases, &order, limit).await?;
         let read = archive::until_former_pipeline(app, &order, read, |release| release.created_at)?;
         let more_below = read.more_after.map(|(pipeline, number)| ReleaseId { pipeline, number });
-        archive::merge(live, Part { items: read.records, more_below }, limit, |release| {
-            release.id.clone()
-        })
+        let items = read.records.into_iter().map(with_uploader).collect();
+        archive::merge(live, Part { items, more_below }, limit, |release| release.id.clone())
     } else {
         live
     };
@@ -169,7 +168,15 @@ pub async fn live_or_archived(app: &App, id: ReleaseId) -> Result<Release, Probl
         return Ok(release);
     }
     let archived = archive::find(app, ArchiveKind::Releases, Some(&id.pipeline), id.number).await?;
-    archived.ok_or_else(|| Rejection::NotFound(Subject::Release(id)).into())
+    archived.map(with_uploader).ok_or_else(|| Rejection::NotFound(Subject::Release(id)).into())
+}
+
+/// Version 0.1.0 archived releases without their uploader, but only uploads lack a provenance.
+fn with_uploader(mut release: Release) -> Release {
+    if release.provenance.is_none() && release.uploaded_by.is_none() {
+        release.uploaded_by = Some(release.by.clone());
+    }
+    release
 }
 
 /// Reads the release `id` from state. Fails if it is not there.

@@ -45,6 +45,8 @@ pub enum Topic {
     FailedServer,
     /// A rollout or a task waits for a person: for an approval, or for a decision.
     Approval,
+    /// The protection of an environment or a branch was weakened or removed.
+    Protection,
     /// A task failed.
     FailedTask,
     /// A rollout has deployed its release.
@@ -55,7 +57,7 @@ pub enum Topic {
 
 impl Topic {
     /// All topics, in the order of their definition.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::FailedBuild,
         Self::Rollback,
         Self::Restart,
@@ -64,6 +66,7 @@ impl Topic {
         Self::LostTarget,
         Self::FailedServer,
         Self::Approval,
+        Self::Protection,
         Self::FailedTask,
         Self::Deploy,
         Self::Condition,
@@ -102,6 +105,9 @@ impl Topic {
                 &[Self::FailedServer]
             }
             EventKind::RolloutPaused if !says(DataKey::Reason, "requested") => &[Self::Approval],
+            EventKind::EnvironmentProtectionWeakened | EventKind::RepositoryBranchUnprotected => {
+                &[Self::Protection]
+            }
             EventKind::RolloutApprovalRequested => &[Self::Approval],
             EventKind::TaskUnknown if event.data.contains_key(&DataKey::Rollout) => {
                 &[Self::Approval]

@@ -9,6 +9,9 @@
 //! own below them:
 //! - `access`, `policy`: who may do what, and what may enter a protected environment
 //! - `ownership`: what a team owns and may use
+//! - `trust`, `sharing`, `weakening`: whose caches and which neighbors a protected environment
+//!   accepts, and what makes its protection weaker
+//! - `copies`: releases with the same content
 //! - `assignment`: what each target should run
 //! - `branches`, `push`: the refs of a pipeline, and which pushes are built
 //! - `detachment`: the deployments that a restored cluster leaves alone
@@ -26,6 +29,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod condition;
 pub mod context;
+mod copies;
 pub mod detachment;
 pub mod distribution;
 pub mod domain;
@@ -55,6 +59,7 @@ pub mod rollout;
 pub mod routing;
 pub mod secret;
 pub mod server;
+pub mod sharing;
 pub mod task;
 pub mod team;
 #[cfg(any(test, feature = "testing"))]
@@ -63,4 +68,6 @@ pub mod testing;
 mod tests;
 pub mod token;
 pub mod trigger;
+mod trust;
 pub mod upgrade;
+mod weakening;

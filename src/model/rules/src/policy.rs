@@ -22,7 +22,7 @@ use swell_values::{
 use crate::{
     access::{Permission, Resource, Rights},
     health::DeploymentHealth,
-    ownership,
+    ownership, copies, trust,
 };
 
 /// Rejects a release that could never enter `environment`, even after waiting or with approvals.
@@ -50,16 +50,13 @@ pub fn check_entry<T: ReadTables>(
     let deployments = deployments_of(tables, &id.pipeline)?;
     let here = deployments.iter().find(|deployment| deployment.environment == *name);
     let ran_here = here.is_some_and(|here| here.has_run(id));
-    if !ran_here
-        && !is_forced
-        && let Some(other) =
-            deployments.iter().find(|other| other.environment != *name && other.is_quarantined(id))
-    {
-        return Err(ProtectionRejection::QuarantinedElsewhere {
-            release: id.clone(),
-            other: other.environment.clone(),
+    if !ran_here && !is_forced {
+        for other in deployments.iter().filter(|other| other.environment != *name) {
+            if let Some(release) = copies::quarantined_original(tables, other, release)? {
+                let other = other.environment.clone();
+                return Err(ProtectionRejection::QuarantinedElsewhere { release, other }.into());
+            }
         }
-        .into());
     }
 
     let wants_approval = release.file.deploy.get(name).is_some_and(|deploy| deploy.approval);
@@ -77,8 +74,14 @@ pub fn check_entry<T: ReadTables>(
     let same_build = stable.filter(|stable| stable.build == release.build);
     clearance.is_unchanged = same_build.as_ref().is_some_and(|stable| stable.file == release.file);
 
+    let is_new_artifact = !ran_here && same_build.is_none();
+    if protection.is_set() && is_new_artifact {
+        check_origin(environment, release)?;
+    }
+
     if !protection.branches.is_empty() && !clearance.is_unchanged {
-        let git_ref = ReleaseSecrets::load(tables, id)?.git_ref;
+        let proven = ReleaseSecrets::load(tables, id)?.git_ref;
+        let git_ref = proven.or_else(|| vouched_ref(protection, release));
         if !git_ref.is_some_and(|git_ref| matches_branch(&protection.branches, &git_ref)) {
             let branches = protection.branches.iter().cloned().collect();
             return Err(ProtectionRejection::Branch {
@@ -99,6 +102,35 @@ pub fn check_entry<T: ReadTables>(
         clearance.promotion.clone_from(&protection.promotion);
     }
     Ok(clearance)
+}
+
+/// Rejects an artifact that may contain more than its commit and what the environment has admitted.
+fn check_origin(environment: &Environment, release: &Release) -> Result<(), ProtectionRejection> {
+    if let Some(uploader) = &release.uploaded_by
+        && !environment.policy.protection.uploaders.contains(&uploader.name)
+    {
+        return Err(ProtectionRejection::Upload {
+            environment: environment.name.clone(),
+            release: release.id.clone(),
+            uploader: uploader.name.clone(),
+        });
+    }
+
+    if !trust::is_trusted(environment, &release.lineage) {
+        return Err(ProtectionRejection::UntrustedCache {
+            environment: environment.name.clone(),
+            release: release.id.clone(),
+            git_ref: release.git_ref.clone(),
+        });
+    }
+    Ok(())
+}
+
+/// The ref that a named uploader gave for `release`, unless a developer has changed its settings.
+fn vouched_ref(protection: &Protection, release: &Release) -> Option<String> {
+    let uploader = release.uploaded_by.as_ref()?;
+    let is_intact = release.reconfigured_by.iter().all(|by| by.role == Role::Admin);
+    (is_intact && protection.uploaders.contains(&uploader.name)).then(|| release.git_ref.clone())
 }
 
 /// Makes the checks of [`check_entry`], and those that only a new rollout needs. `by` is the

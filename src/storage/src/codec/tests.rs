@@ -248,7 +248,7 @@ fn print_golden() {
     world.ok(cache::CacheAction::Offer {
         build: live,
         attempt: 1,
-        lookup: cache::Lookup { inputs, caches: vec![of_cache] },
+        lookup: cache::Lookup { inputs, caches: vec![of_cache], ..Default::default() },
         intact: None,
     });
 

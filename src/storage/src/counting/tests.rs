@@ -162,7 +162,11 @@ fn running(world: &mut World) -> swell_values::ids::BuildId {
 }
 
 fn offer(build: swell_values::ids::BuildId) -> CacheAction {
-    let lookup = Lookup { inputs: Digest::default(), caches: vec![Default::default()] };
+    let lookup = Lookup {
+        inputs: Digest::default(),
+        caches: vec![Default::default()],
+        ..Default::default()
+    };
     CacheAction::Offer { build, attempt: 1, lookup, intact: None }
 }
 

@@ -46,7 +46,7 @@
       />{/if}
   {/snippet}
   {#snippet subtitle()}
-    {#if build}<CommitLine pipeline={build.pipeline} id={build.commit} />{/if}
+    {#if build}<CommitLine pipeline={build.pipeline} id={build.commit} claimed={build.cause === "import"} />{/if}
   {/snippet}
   {#snippet actions()}
     {#if build && attempt && build.attempts.length > 1}

@@ -4,14 +4,15 @@
   import type { Environment, Protection } from "../../api/types";
   import Command from "../../components/Command.svelte";
   import Facts from "../../components/Facts.svelte";
+  import Notice from "../../components/Notice.svelte";
   import Status from "../../components/Status.svelte";
   import { duration, fullTime, shellLine } from "../../text/format";
 
   let { environment }: { environment: Environment } = $props();
 
-  const { name, protection, freeze_windows: windows = [] } = $derived(environment);
+  const { name, protection, freeze_windows: windows = [], shares_with = [], warnings = [] } = $derived(environment);
   const present: Partial<Protection> = $derived(protection ?? {});
-  const { branches = [], from, healthy_for_ms = 0, approvals = 0, approvers = [], operators = [] } = $derived(present);
+  const { branches = [], from, healthy_for_ms = 0, approvals = 0, approvers = [], operators = [], uploaders = [] } = $derived(present);
 
   /** `swell env protect` replaces all demands, so the command repeats the present ones. */
   const demands = $derived([
@@ -21,6 +22,7 @@
     ...(approvals > 0 || approvers.length > 0 ? ["--approvals", String(approvals)] : []),
     ...approvers.flatMap((person) => flag("--approver", person)),
     ...operators.flatMap((person) => flag("--operator", person)),
+    ...uploaders.flatMap((person) => flag("--uploader", person)),
   ]);
 
   function exactly(ms: number) {
@@ -35,6 +37,7 @@
 </script>
 
 <div class="protection">
+  {#each warnings as text, place (place)}<Notice {text} />{/each}
   {#if protection || windows.length > 0}
     <Facts>
       {#if protection}
@@ -50,6 +53,10 @@
           <dt>Approvers</dt>
           <dd>{approvers.join(", ") || "Any developer or admin"}</dd>
         {/if}
+        <dt>Uploaders</dt>
+        <dd>{uploaders.join(", ") || "Nobody"}</dd>
+        <dt>Shares targets</dt>
+        <dd>{shares_with.length > 0 ? `With ${shares_with.join(", ")}` : "No"}</dd>
         <dt>Operators</dt>
         <dd>{["Admins", ...operators].join(", ")}</dd>
       {/if}
@@ -70,7 +77,7 @@
       {protection ? "Change the protection or the freeze windows" : "Not protected. Add a protection or a freeze window"}
     </summary>
     <div class="stack tight">
-      <p class="muted small">An admin sets all demands with one command, which replaces the earlier ones.</p>
+      <p class="muted small">An admin sets all demands with one command, which replaces the earlier ones. Weaker demands need <code>--why</code>.</p>
       <Command
         line={shellLine(["swell", "env", "protect", name, ...(protection ? demands : ["--branch", "main", "--approvals", "1"])])}
       />

@@ -15,14 +15,16 @@
   const mostRollouts = 5;
   /** Smaller environments come first, as they do above the runs. */
   const shown = $derived(rollouts.slice(-mostRollouts).sort((a, b) => a.total - b.total));
-  const commit = $derived(commitOf(build.pipeline, build.commit));
+  const uploaded = $derived(build.cause === "import");
+  const commit = $derived(uploaded ? undefined : commitOf(build.pipeline, build.commit));
+  const title = $derived(commit?.subject ?? `${uploaded ? "Upload that claims" : "Commit"} ${shortHash(build.commit)}`);
   const built = $derived(build.state === "ready-to-deploy" ? "passed" : build.state);
 </script>
 
 <li class="run">
   <div class="commit">
     <h3 class="row">
-      <bdi class="truncate" title={commit?.subject}>{commit?.subject ?? `Commit ${shortHash(build.commit)}`}</bdi>
+      <bdi class="truncate" {title}>{title}</bdi>
       {#if build.release}<span class="tag nowrap">{build.release}</span>{/if}
     </h3>
     <p class="origin row muted small">

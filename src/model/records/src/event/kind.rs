@@ -261,6 +261,8 @@ names! {
     EnvironmentCreated => "environment.created",
     /// A setting of an environment changed.
     EnvironmentEdited => "environment.edited",
+    /// An administrator weakened or removed a safeguard of a protected environment.
+    EnvironmentProtectionWeakened => "environment.protection-weakened",
     /// An environment got a new name.
     EnvironmentRenamed => "environment.renamed",
     /// An environment was removed.

@@ -34,7 +34,11 @@ pub enum EnvironmentAction {
     /// Renames an environment that runs nothing: `environment.renamed`.
     Rename { name: EnvironmentName, to: EnvironmentName },
     /// Removes an environment that runs nothing: `environment.removed`.
-    Remove { name: EnvironmentName },
+    Remove {
+        name: EnvironmentName,
+        #[serde(default)]
+        why: Option<String>,
+    },
     /// Stops a pipeline in this environment: `environment.pipeline-undeployed`. Quarantines are
     /// kept. Rejected during a rollout of the pipeline, and during a freeze.
     Undeploy { name: EnvironmentName, pipeline: PipelineName, why: Option<String> },

@@ -22,7 +22,7 @@ use super::{
     chunk_values::ChunkValues,
 };
 use crate::{
-    protection::{FreezeWindow, Protection},
+    protection::{FreezeWindow, Protection, Sharing},
     tables::{Key, Record, Table, key},
 };
 
@@ -305,6 +305,13 @@ pub struct PolicyLimits {
     pub pause_inconclusive: bool,
     pub protection: Protection,
     pub freeze_windows: Vec<FreezeWindow>,
+    /// The environments that may use the same targets, even if this one is protected.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shares_with: BTreeMap<EnvironmentName, Sharing>,
+    /// The log index at which the requirements for releases last became stricter. What was admitted
+    /// before then is no longer trusted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
 }
 
 /// New settings of an environment. Fields that are `None` keep their current value.
@@ -319,6 +326,12 @@ pub struct EnvironmentEdit {
     /// Accepts that the new selector takes a service down.
     #[serde(default)]
     pub allow_outage: bool,
+    /// Environments that may, or may no longer, use the same targets.
+    #[serde(default)]
+    pub shares_with: BTreeMap<EnvironmentName, bool>,
+    /// The reason, which is required if the edit weakens a protection.
+    #[serde(default)]
+    pub why: Option<String>,
 }
 
 /// A named set of targets and the policy for changing them.

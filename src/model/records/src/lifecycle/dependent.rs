@@ -9,6 +9,7 @@ use swell_values::{
 
 use crate::domain::DomainName;
 use crate::placement::Shortfall;
+use crate::protection::Loss;
 
 /// A dependent that blocks a change for as long as it exists.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -96,6 +97,8 @@ pub enum Consequence {
     BranchesBuilt(PipelineName),
     /// The pipeline follows its repository to the new name.
     SourceFollows(PipelineName),
+    /// A protection becomes weaker. The reason that this requires is its confirmation.
+    Weakens(Loss),
 }
 
 /// How a change affects the instances of one service. All numbers count instances.
@@ -132,7 +135,7 @@ impl Consequence {
             | NamedInFile { .. }
             | DataStays(_) => true,
             Instances(change) => change.stops + change.empty_starts > 0,
-            DeploysAgain { .. } | BranchesBuilt(_) | SourceFollows(_) => false,
+            DeploysAgain { .. } | BranchesBuilt(_) | SourceFollows(_) | Weakens(_) => false,
         }
     }
 }

@@ -1,11 +1,15 @@
 //! The requirements of a protected environment.
 
 mod action;
+mod admission;
 mod rejection;
 mod state;
 
 pub use self::{
     action::ProtectionAction,
+    admission::{Admissions, Lineage},
     rejection::ProtectionRejection,
-    state::{Authors, Clearance, FreezeWindow, Period, Promotion, Protection, Statement},
+    state::{
+        Authors, Clearance, FreezeWindow, Loss, Period, Promotion, Protection, Sharing, Statement,
+    },
 };

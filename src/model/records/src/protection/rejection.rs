@@ -2,12 +2,28 @@
 //! what is needed instead.
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId};
+use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId, TaskId};
+
+use super::Loss;
 
 /// Why a release or a person is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProtectionRejection {
+    #[error("{release} was uploaded by {uploader}, who is not an uploader of {environment}")]
+    Upload { environment: EnvironmentName, release: ReleaseId, uploader: String },
+    #[error("{release} was built with caches that {environment} had not admitted")]
+    UntrustedCache { environment: EnvironmentName, release: ReleaseId, git_ref: String },
+    #[error("{release} has the same content as {original}, which is quarantined in {environment}")]
+    QuarantinedCopy { environment: EnvironmentName, release: ReleaseId, original: ReleaseId },
+    #[error("{release} has the same content as {stable}, so this rollback would change nothing")]
+    RollbackToCopy { release: ReleaseId, stable: ReleaseId },
+    #[error("the protected environment {protected} would share targets with {other}")]
+    SharedTargets { protected: EnvironmentName, other: EnvironmentName },
+    #[error("task {task} of {other} has not ended on a target that would belong to {protected}")]
+    SharedWithTask { protected: EnvironmentName, other: EnvironmentName, task: TaskId },
+    #[error("this weakens the protection of {environment} ({})", listed(losses))]
+    Weakened { environment: EnvironmentName, losses: Vec<Loss> },
     #[error("{environment} takes only releases that were built here from {}, and {release} is not one", branches.join(" or "))]
     Branch { environment: EnvironmentName, release: ReleaseId, branches: Vec<String> },
     #[error(
@@ -30,10 +46,20 @@ pub enum ProtectionRejection {
     OnHold { environment: EnvironmentName, pipeline: PipelineName, by: String },
 }
 
+fn listed(losses: &[Loss]) -> String {
+    losses.iter().map(Loss::to_string).collect::<Vec<_>>().join("; ")
+}
+
 impl ProtectionRejection {
     /// The stable code.
     pub fn code(&self) -> &'static str {
         match self {
+            Self::Upload { .. } => "upload_not_allowed",
+            Self::UntrustedCache { .. } => "untrusted_cache",
+            Self::QuarantinedCopy { .. } => "quarantined",
+            Self::RollbackToCopy { .. } => "same_content",
+            Self::SharedTargets { .. } | Self::SharedWithTask { .. } => "shared_targets",
+            Self::Weakened { .. } => "weakens_protection",
             Self::Branch { .. } => "branch_not_allowed",
             Self::NotPromoted { .. } => "not_promoted",
             Self::QuarantinedElsewhere { .. } => "quarantined_elsewhere",
@@ -53,6 +79,29 @@ impl ProtectionRejection {
     /// Advice on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
+            Self::Upload { environment, uploader, .. } => format!(
+                "push the commit so that the cluster builds it, or ask an administrator to add \
+                 `--uploader {uploader}` to the protection of {environment}"
+            ),
+            Self::UntrustedCache { release, git_ref, .. } => format!(
+                "run `swell build {} --ref {git_ref} --again`, and deploy that build",
+                release.pipeline
+            ),
+            Self::QuarantinedCopy { environment, original, .. } => format!(
+                "deploy a fix, or allow it again: `swell env unquarantine {environment} {original}`"
+            ),
+            Self::RollbackToCopy { .. } => {
+                "leave out `--to` to return to the last release that differs".into()
+            }
+            Self::SharedTargets { protected, other } => format!(
+                "give each environment its own targets with `--select`, and drain a target before \
+                 it moves between them; or allow the sharing with \
+                 `swell env edit {protected} --share-with {other} --why TEXT`"
+            ),
+            Self::SharedWithTask { task, .. } => {
+                format!("wait for the task, or stop it with `swell task cancel {task}`")
+            }
+            Self::Weakened { .. } => "if you mean to, give the reason with `--why TEXT`".into(),
             Self::Branch { branches, .. } => {
                 format!(
                     "commit the change, push it to {}, and deploy that build",

@@ -22,6 +22,9 @@ pub struct Protection {
     pub approvals: u32,
     /// The people who may approve. An empty set allows every developer.
     pub approvers: BTreeSet<String>,
+    /// The people and service accounts whose uploaded artifacts may enter.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub uploaders: BTreeSet<String>,
     /// The developers who may run commands, set flags, skip bakes, lift holds and undeploy, as
     /// administrators may.
     pub operators: BTreeSet<String>,
@@ -32,6 +35,25 @@ impl Protection {
     pub fn is_set(&self) -> bool {
         *self != Self::default()
     }
+}
+
+/// Why another environment may use the targets of a protected one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Sharing {
+    /// An administrator allowed it.
+    Allowed,
+    /// The two shared targets under version 0.1.0, and no administrator has confirmed that.
+    Unconfirmed,
+}
+
+/// A setting of a protected environment that a change makes weaker.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[error("{setting}: {from} -> {to}")]
+pub struct Loss {
+    pub setting: String,
+    pub from: String,
+    pub to: String,
 }
 
 /// The requirement that a release was healthy in another environment first.

@@ -12,7 +12,7 @@ use swell_values::{
 };
 
 use crate::{
-    protection::Authors,
+    protection::{Authors, Lineage},
     repository::CommitId,
     tables::{Key, Record, Table, Tables, TablesError, key},
 };
@@ -35,6 +35,9 @@ pub struct Artifact {
     pub manifest: Digest,
     pub pipeline: PipelineName,
     pub commit: CommitId,
+    /// Whether the artifact was first stored without a build, so that nobody checked `commit`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_uploaded: bool,
     /// Time at which the artifact was first stored.
     pub created_at: Timestamp,
     /// Time until which the artifact is kept, following the longest retention among the pipelines
@@ -123,6 +126,16 @@ pub struct Release {
     /// The release's authors, who may not approve it.
     pub authors: Authors,
     pub created_at: Timestamp,
+    /// Who uploaded the artifact, if it was built elsewhere. `commit` and `git_ref` are then only
+    /// that uploader's claims.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uploaded_by: Option<Principal>,
+    /// Everybody who changed `file` since the artifact was made.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reconfigured_by: Vec<Principal>,
+    /// The work of earlier builds that went into the artifact.
+    #[serde(default, skip_serializing_if = "Lineage::is_cold")]
+    pub lineage: Lineage,
 }
 
 impl Release {

@@ -18,6 +18,7 @@ use crate::{
     failing_requests::{FailingRequests, RequestFault},
     placement::Placement,
     protection::Statement,
+    release::ReleaseContent,
     restore::Detachment,
     tables::{Key, ReadTables, Record, Table, TablesError, Uses, key},
 };
@@ -33,6 +34,16 @@ pub struct PastRollout {
     /// The last state of the rollout.
     pub end: RolloutState,
     pub at: Timestamp,
+    /// Whether a copy of the release was deployed or quarantined later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_duplicate: bool,
+}
+
+impl PastRollout {
+    /// Whether the rollout deployed a release that no later copy has taken the place of.
+    pub fn is_distinct_deploy(&self) -> bool {
+        self.end == RolloutState::Deployed && !self.is_duplicate
+    }
 }
 
 /// A release that was rolled back in an environment and may not be deployed there until a person
@@ -130,7 +141,7 @@ impl Deployment {
     /// `from` nor quarantined.
     pub fn former(&self, from: Option<&ReleaseId>) -> Option<&ReleaseId> {
         let is_good = |past: &&PastRollout| {
-            past.end == RolloutState::Deployed
+            past.is_distinct_deploy()
                 && Some(&past.release) != from
                 && !self.is_quarantined(&past.release)
         };
@@ -258,7 +269,17 @@ pub fn default_goal<T: ReadTables>(
     // Ignore an aborted rollback, because it is returning to the stable release.
     let deployed =
         at_work.filter(|rollout| rollout.purpose == Purpose::Deploy).map(|rollout| rollout.release);
-    Ok(deployment.former(deployed.as_ref().or(deployment.stable.as_ref())).cloned())
+    let from = deployed.as_ref().or(deployment.stable.as_ref());
+
+    // A running deploy of a copy has changed nothing, so the stable release is the one to leave.
+    if let Some(deployed) = &deployed
+        && let Some(stable) = &deployment.stable
+        && let Some(content) = ReleaseContent::load(tables, deployed, &deployment.environment)?
+        && content.is_of(tables, stable, &deployment.environment)?
+    {
+        return Ok(deployment.former(Some(stable)).cloned());
+    }
+    Ok(deployment.former(from).cloned())
 }
 
 /// The newest release after `goal` that is marked irreversible and was tried in this deployment.
@@ -374,7 +395,7 @@ impl Deployment {
     /// that were deployed and are not quarantined.
     pub fn rollback_candidates(&self) -> Vec<&ReleaseId> {
         let mut kept: Vec<&ReleaseId> = self.stable.iter().collect();
-        for past in self.history.iter().filter(|past| past.end == RolloutState::Deployed) {
+        for past in self.history.iter().filter(|past| past.is_distinct_deploy()) {
             let may_run = !self.is_quarantined(&past.release);
             if may_run
                 && !kept.contains(&&past.release)

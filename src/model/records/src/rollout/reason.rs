@@ -87,6 +87,8 @@ pub enum StartReason {
     Requested(Option<String>),
     /// The pipeline file deploys this branch automatically.
     Branch(String),
+    /// An upload names this branch, which its pipeline file deploys automatically.
+    Upload(String),
     /// The release was deployed to the named environment, which the rollout's environment follows
     /// according to the pipeline file.
     Follows(EnvironmentName),
@@ -97,7 +99,7 @@ impl StartReason {
     pub fn why(&self) -> Option<&String> {
         match self {
             StartReason::Requested(why) => why.as_ref(),
-            StartReason::Branch(_) | StartReason::Follows(_) => None,
+            StartReason::Branch(_) | StartReason::Upload(_) | StartReason::Follows(_) => None,
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Finds the instances that a command would start and stop. The command is tried on a copy of the
-//! state, so the prediction cannot differ from the rules.
+//! Finds the instances that a command would start and stop, and the safeguards that it would
+//! weaken. The command is tried on a copy of the state, so the prediction cannot differ from the
+//! rules.
 
 use swell_records::{
     command::Action,
@@ -16,9 +17,10 @@ use super::tried;
 use crate::{
     placement::{AssignedInstances, AssignedService, Reported},
     rollout::canary,
+    weakening::PolicyChange,
 };
 
-/// Lists how `action` would change the instances of each service. Empty if it would be rejected.
+/// Lists how `action` would change instances and protections. Empty if it would be rejected.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -27,7 +29,8 @@ pub fn effects<T: ReadTables>(
     action: &Action,
     principal: &Principal,
 ) -> Result<Vec<Consequence>, TablesError> {
-    if !moves_instances(action) {
+    let policy_change = PolicyChange::of(tables, action)?;
+    if !moves_instances(action) && policy_change.is_none() {
         return Ok(Vec::new());
     }
     let after = match tried(tables, action.clone(), principal.clone(), None) {
@@ -37,6 +40,13 @@ pub fn effects<T: ReadTables>(
     };
 
     let mut all = Vec::new();
+    if let Some(change) = policy_change {
+        all.extend(change.losses(&after)?.into_iter().map(Consequence::Weakens));
+    }
+    if !moves_instances(action) {
+        return Ok(all);
+    }
+
     for environment in tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         let is_same = after.get::<Environment>(&environment.key())?.as_ref() == Some(&environment);
         for old in deployments_in(tables, &environment.name)? {

@@ -29,6 +29,7 @@ use crate::{
     context::{Applied, Context, recording::RecordingTables},
     lifecycle::impact::check_dependents,
     release::uses::settle,
+    weakening::PolicyChange,
 };
 
 pub use self::effects::effects;
@@ -69,7 +70,12 @@ pub fn apply<T: Tables>(
 
     let mut recording = RecordingTables::new(tables);
     let mut context = Context::new(&mut recording, cluster, command, first);
+    let policy_change = PolicyChange::of(context.tables, &command.action)?;
     let subject = dispatch(&mut context, command)?;
+    if let Some(change) = policy_change {
+        change.finish(&mut context)?;
+    }
+
     let at = context.steady;
     let mut applied = context.finish(subject)?;
     settle(&mut recording, at)?;

@@ -177,7 +177,11 @@ fn request_build<T: Tables>(
     {
         let existing = context.build(newest.build)?;
         // A build that is older than the pipeline belongs to a removed pipeline of the same name.
-        if existing.state != BuildState::Superseded && existing.created_at >= pipeline.created_at {
+        // An upload only claims to be of the commit.
+        if existing.state != BuildState::Superseded
+            && existing.cause != Cause::Import
+            && existing.created_at >= pipeline.created_at
+        {
             return Ok(Subject::Build(existing.id));
         }
     }

@@ -72,6 +72,9 @@ pub(super) fn create_release<T: Tables>(
         by: build.by.clone(),
         authors: Authors { has_pusher, ..Authors::default() }.and(&build.by),
         created_at: context.at,
+        uploaded_by: (build.cause == Cause::Import).then(|| build.by.clone()),
+        reconfigured_by: Vec::new(),
+        lineage: build.reuse.lineage.clone(),
     };
 
     context.tables.put(&release)?;

@@ -22,7 +22,9 @@ pub(crate) fn blockers<T: ReadTables>(
 ) -> Result<Vec<Blocker>, TablesError> {
     let domains = match action {
         Action::Pipeline(PipelineAction::Remove { name }) => of_pipeline(tables, name)?,
-        Action::Environment(EnvironmentAction::Remove { name }) => of_environment(tables, name)?,
+        Action::Environment(EnvironmentAction::Remove { name, .. }) => {
+            of_environment(tables, name)?
+        }
         _ => Vec::new(),
     };
     Ok(domains.into_iter().map(|domain| Blocker::Domain(domain.site.name)).collect())

@@ -141,7 +141,10 @@ fn domain_blocks_a_removal_and_follows_a_rename() {
     world.ok(add(wanted("shop.test", SHOP)));
     world.ok(DomainAction::StartMaintenance { deployment: name("shop/production"), message: None });
     assert_eq!(world.refused(PipelineAction::Remove { name: name("shop") }), "needed");
-    assert_eq!(world.refused(EnvironmentAction::Remove { name: name("production") }), "needed");
+    assert_eq!(
+        world.refused(EnvironmentAction::Remove { name: name("production"), why: None }),
+        "needed"
+    );
 
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
     world.ok(EnvironmentAction::Rename { name: name("production"), to: name("live") });

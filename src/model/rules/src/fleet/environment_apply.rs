@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use swell_records::{
     event::{DataKey, EventKind},
     fleet::{Environment, EnvironmentAction, EnvironmentEdit, Freeze, PolicyLimits, selected},
+    protection::Sharing,
     rejection::{Rejection, RuleError},
     rollout::Deployment,
     tables::{Tables, key},
+    token::grant::joined,
 };
 use swell_values::{
     ids::{EnvironmentName, PipelineName},
@@ -22,7 +24,11 @@ use crate::{
     placement::{self, departures},
     rollout::apply::{catch_up, reconfigure, restart, traffic},
     secret::lifecycle::remove_values_of,
+    sharing,
 };
+
+/// The most environments with which one environment may share its targets.
+const SHARED_MAX: usize = 64;
 
 pub(crate) fn apply<T: Tables>(
     context: &mut Context<'_, T>,
@@ -34,7 +40,7 @@ pub(crate) fn apply<T: Tables>(
         }
         EnvironmentAction::Edit { name, edit: wanted } => edit(context, name, wanted),
         EnvironmentAction::Rename { name, to } => rename(context, name, to),
-        EnvironmentAction::Remove { name } => remove(context, name),
+        EnvironmentAction::Remove { name, .. } => remove(context, name),
         EnvironmentAction::Undeploy { name, pipeline, why } => {
             undeploy(context, name, pipeline, why.as_ref())
         }
@@ -162,6 +168,7 @@ fn edit<T: Tables>(
             .max_first_wave
             .or(before.policy.max_first_wave)
             .filter(|most| *most != Amount::Share(BasisPoints::ALL)),
+        shares_with: edited_sharing(&before, edit)?,
         ..before.policy.clone()
     };
 
@@ -186,12 +193,42 @@ fn edit<T: Tables>(
             check.finish(context.tables)?;
         }
     }
+    if edit.shares_with.values().any(|is_allowed| !is_allowed) {
+        sharing::check_members(context.tables, &after)?;
+    }
     Ok(subject)
 }
 
+/// The other environment need not exist, because it cannot be created on shared targets before it
+/// has the permission.
+fn edited_sharing(
+    before: &Environment,
+    edit: &EnvironmentEdit,
+) -> Result<BTreeMap<EnvironmentName, Sharing>, RuleError> {
+    let mut shares_with = before.policy.shares_with.clone();
+    for (other, is_allowed) in &edit.shares_with {
+        if *is_allowed {
+            shares_with.insert(other.clone(), Sharing::Allowed);
+        } else if shares_with.remove(other).is_none() {
+            return Err(invalid("shares_with", format!("{other} has no permission to end")));
+        }
+    }
+
+    let is_too_long = shares_with.len() > SHARED_MAX.max(before.policy.shares_with.len());
+    if is_too_long || edit.shares_with.get(&before.name) == Some(&true) {
+        return Err(invalid("shares_with", format!("name up to {SHARED_MAX} other environments")));
+    }
+    Ok(shares_with)
+}
+
 /// The settings as events show them.
-fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static str, String); 4] {
+fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static str, String); 5] {
+    let shares_with = policy.shares_with.iter().map(|(other, sharing)| match sharing {
+        Sharing::Allowed => other.to_string(),
+        Sharing::Unconfirmed => format!("{other} (unconfirmed)"),
+    });
     [
+        ("shares_with", joined(shares_with)),
         ("selector", format!("{selector:?}")),
         ("pause_inconclusive", policy.pause_inconclusive.to_string()),
         ("min_bake", policy.min_bake.unwrap_or_default().to_string()),

@@ -21,7 +21,7 @@ use crate::{
     policy::freeze,
     port_leases,
     secret::lifecycle::{remove_values_of, rename_environment},
-    task,
+    sharing, task,
 };
 
 /// Makes `after` the members of an environment that has no running rollout. New members follow the
@@ -33,6 +33,7 @@ pub(super) fn set_members<T: Tables>(
 ) -> Result<(), RuleError> {
     let before = members(context.tables, &environment.name)?;
     let coming = after - &before;
+    sharing::check(context.tables, environment, &coming)?;
     environment.leaving = &before - after;
     environment.target_count = before.len() + coming.len();
     let none = RoaringBitmap::new();
@@ -127,6 +128,7 @@ pub(super) fn rename<T: Tables>(
     }
 
     rename_environment(context, name, to)?;
+    sharing::follow_environment(context.tables, name, Some(to), context.index)?;
     crate::domain::lifecycle::follow_environment(context, name, Some(to))?;
     crate::ownership::follow_environment(context.tables, name, Some(to))?;
     task::lifecycle::relocate(context, |at, pipeline| {
@@ -142,6 +144,7 @@ pub(super) fn remove<T: Tables>(
 ) -> Result<Subject, RuleError> {
     take(context, name)?;
     remove_values_of(context, name)?;
+    sharing::follow_environment(context.tables, name, None, context.index)?;
     crate::domain::lifecycle::follow_environment(context, name, None)?;
     crate::ownership::follow_environment(context.tables, name, None)?;
     let subject = Subject::Environment(name.clone());

@@ -24,7 +24,7 @@ use crate::{
     context::{Context, invalid, touch},
     labels::{check_labels, check_property},
     placement::departures,
-    port_leases,
+    port_leases, sharing,
 };
 
 /// Adds a target, or updates its properties, and its membership in every environment.
@@ -210,11 +210,14 @@ fn join_environments<T: Tables>(
     is_moved: bool,
 ) -> Result<Vec<EnvironmentName>, RuleError> {
     let mut environments = Vec::new();
+    let mut entered = Vec::new();
+    let mut has_protected = false;
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         let was_member = is_member(context.tables, &environment.name, target.index)?;
         let mut stays = target.is_selected_by(&environment.selector);
         if stays && !was_member {
             add_member(context, &mut environment, target.index)?;
+            entered.push(environment.clone());
         } else if stays && (environment.leaving.remove(target.index) || is_moved) {
             touch(context, &mut environment)?;
         } else if !stays && was_member {
@@ -222,7 +225,15 @@ fn join_environments<T: Tables>(
             stays = is_member(context.tables, &environment.name, target.index)?;
         }
         if stays {
+            has_protected |= environment.policy.protection.is_set();
             environments.push(environment.name);
+        }
+    }
+
+    // This comes last, because the target may have left other environments meanwhile.
+    if has_protected {
+        for environment in entered {
+            sharing::check(context.tables, &environment, &[target.index].into())?;
         }
     }
     Ok(environments)

@@ -44,7 +44,7 @@ pub(crate) fn check_dependents<T: ReadTables>(
             (Subject::Environment(name.clone()), in_flight.map(Blocker::Rollout).collect())
         }
         Action::Environment(
-            EnvironmentAction::Rename { name, .. } | EnvironmentAction::Remove { name },
+            EnvironmentAction::Rename { name, .. } | EnvironmentAction::Remove { name, .. },
         ) => (Subject::Environment(name.clone()), in_use(deployments_in(tables, name)?)),
         Action::Pipeline(PipelineAction::Edit { name, edit }) => {
             let load: Option<PipelineLoad> = tables.get(&key(name.as_str()))?;
@@ -125,7 +125,7 @@ pub fn consequences<T: ReadTables>(
         Action::Environment(EnvironmentAction::Rename { name, .. }) => {
             found.files_that_name(name)?
         }
-        Action::Environment(EnvironmentAction::Remove { name }) => {
+        Action::Environment(EnvironmentAction::Remove { name, .. }) => {
             found.bound_data(deployments_in(tables, name)?)?;
             let secrets = of_environment(tables, name)?.into_iter();
             found.all.extend(secrets.map(|secret| Consequence::SecretDeleted(secret.id)));

@@ -424,7 +424,7 @@ fn previews_name_a_new_count_a_new_directory_and_forgotten_data() {
         [directory, ReleaseChange::Count { service: name("web"), from: 1, to: 2 }]
     );
 
-    let removal = EnvironmentAction::Remove { name: name("production") };
+    let removal = EnvironmentAction::Remove { name: name("production"), why: None };
     let announced = consequences(&world.tables, &removal.into()).unwrap();
     assert!(matches!(announced[0], Consequence::DataForgotten { .. }), "{announced:?}");
 }

@@ -26,6 +26,8 @@ use crate::{
         hold, request_hold,
         steps::{named_event, open_head, save_head},
     },
+    sharing,
+    weakening::is_stricter,
 };
 
 /// The most branches, approvers, operators or freeze windows of an environment.
@@ -37,13 +39,13 @@ pub(crate) fn apply<T: Tables>(
     action: &ProtectionAction,
 ) -> Result<Subject, RuleError> {
     match action {
-        ProtectionAction::Protect { environment, protection } => {
+        ProtectionAction::Protect { environment, protection, .. } => {
             protect(context, environment, protection)
         }
-        ProtectionAction::AddWindow { environment, window } => {
+        ProtectionAction::AddWindow { environment, window, .. } => {
             add_window(context, environment, window)
         }
-        ProtectionAction::RemoveWindow { environment, name } => {
+        ProtectionAction::RemoveWindow { environment, name, .. } => {
             let mut environment = context.environment(environment)?;
             let windows = &mut environment.policy.freeze_windows;
             let place = windows.iter().position(|window| window.name == *name);
@@ -139,7 +141,7 @@ fn protect<T: Tables>(
     let mut environment = context.environment(name)?;
     let subject = Subject::Environment(name.clone());
     context.check_revision(&subject, environment.revision)?;
-    let Protection { branches, promotion, approvals, approvers, operators } = protection;
+    let Protection { branches, promotion, approvals, approvers, uploaders, operators } = protection;
     let is_branch = |name: &String| {
         (1..=200).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == ' ')
     };
@@ -150,7 +152,9 @@ fn protect<T: Tables>(
         ));
     }
 
-    for (what, people) in [("approvers", approvers), ("operators", operators)] {
+    for (what, people) in
+        [("approvers", approvers), ("uploaders", uploaders), ("operators", operators)]
+    {
         if people.len() > LISTED_MAX || !people.iter().all(|name| is_user(name)) {
             return Err(invalid(
                 what,
@@ -179,7 +183,11 @@ fn protect<T: Tables>(
         settings(&environment.policy.protection),
         settings(protection),
     ) {
+        if is_stricter(&environment.policy.protection, protection) {
+            environment.policy.generation = Some(context.index);
+        }
         environment.policy.protection = protection.clone();
+        sharing::check_members(context.tables, &environment)?;
         environment.revision = context.index;
         context.tables.put(&environment)?;
     }
@@ -188,8 +196,8 @@ fn protect<T: Tables>(
 
 /// The requirements, formatted for events.
 fn settings(
-    Protection { branches, promotion, approvals, approvers, operators }: &Protection,
-) -> [(&'static str, String); 5] {
+    Protection { branches, promotion, approvals, approvers, uploaders, operators }: &Protection,
+) -> [(&'static str, String); 6] {
     let promotion = promotion
         .as_ref()
         .map(|promotion| format!("{} for {}", promotion.from, promotion.healthy_for));
@@ -198,6 +206,7 @@ fn settings(
         ("promotion", promotion.unwrap_or_default()),
         ("approvals", approvals.to_string()),
         ("approvers", joined(approvers)),
+        ("uploaders", joined(uploaders)),
         ("operators", joined(operators)),
     ]
 }

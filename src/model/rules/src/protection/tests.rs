@@ -44,7 +44,7 @@ fn world(protection: Protection) -> (World, PipelineFile) {
     }
 
     world.connect(1, &[0, 1].into());
-    world.ok(ProtectionAction::Protect { environment: name("production"), protection });
+    world.ok(ProtectionAction::Protect { environment: name("production"), protection, why: None });
     (world, file)
 }
 
@@ -191,7 +191,7 @@ fn developer_gets_nothing_past_the_policy() {
     assert_eq!(there(&world, "production").open_rollouts().count(), 0);
     assert_eq!(
         world.refused(create(&"shop@3".parse().unwrap(), Purpose::Deploy, true)),
-        "branch_not_allowed"
+        "upload_not_allowed"
     );
 
     let (task, service, timeout, target, input) = Default::default();
@@ -234,6 +234,7 @@ fn developer_gets_nothing_past_the_policy() {
     world.ok(ProtectionAction::Protect {
         environment: name("production"),
         protection: Protection { operators: ["ada".to_owned()].into(), ..approval() },
+        why: Some("she is on call".into()),
     });
     for_operators.into_iter().take(2).for_each(|action| drop(world.ok(action)));
 }
@@ -301,7 +302,7 @@ fn window_blocks_deploys_until_the_leader_ends_it_but_no_rollback_and_no_overrid
     let (from, until, time_zone) = Default::default();
     let window =
         FreezeWindow { name: "weekend".into(), from, until, time_zone, period, is_open: false };
-    world.ok(ProtectionAction::AddWindow { environment: name("production"), window });
+    world.ok(ProtectionAction::AddWindow { environment: name("production"), window, why: None });
     let back = created(&mut world, create(&first, Purpose::Rollback, false));
     assert_eq!(world.drive(back), "deployed");
     let lift =

@@ -41,6 +41,7 @@ pub(crate) fn store_artifact<T: Tables>(
             manifest: stored.manifest,
             pipeline: pipeline.name.clone(),
             commit: commit.clone(),
+            is_uploaded: stored.provenance.is_none(),
             created_at: kept.map_or(context.at, |kept| kept.created_at),
             expires_at,
             deleted_at: None,

@@ -8,6 +8,7 @@ use swell_records::{
         Environment, ObservedSets, TargetAttributes, by_zone, chunk::chunk_numbers, connected,
         cordoned_of, members,
     },
+    protection::ProtectionRejection,
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{
@@ -27,6 +28,7 @@ use swell_values::{
 
 use super::plan::{PlanInput, PlanTarget, Timing, delivery_time, plan, steps::set_steps};
 use crate::{
+    copies,
     placement::{
         self,
         rollouts::{check_placeable, planned_targets, telling_targets},
@@ -226,8 +228,20 @@ pub(crate) fn check_release<T: ReadTables>(
         .into());
     }
 
+    if let Some(deployment) = deployment
+        && is_enforced(Check::Quarantine)
+        && let Some(original) = copies::quarantined_original(tables, deployment, release)?
+    {
+        let environment = environment.name.clone();
+        let release = release.id.clone();
+        return Err(ProtectionRejection::QuarantinedCopy { environment, release, original }.into());
+    }
+
     if purpose == Purpose::Rollback {
         check_goes_back(environment, release, deployment)?;
+        if let Some(deployment) = deployment {
+            copies::check_rollback(tables, deployment, release)?;
+        }
     }
     for digest in release.artifacts() {
         if tables

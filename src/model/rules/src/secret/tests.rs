@@ -345,7 +345,7 @@ fn renamed_environment_keeps_its_value_and_gets_none_that_a_removed_one_left() {
     let rename = || EnvironmentAction::Rename { name: name("production"), to: name("live") };
     world.ok(set(Some("production"), shop()));
     world.ok(rename());
-    world.ok(EnvironmentAction::Remove { name: name("live") });
+    world.ok(EnvironmentAction::Remove { name: name("live"), why: None });
     world.ok(EnvironmentAction::Create {
         name: name("production"),
         selector: Default::default(),

@@ -17,6 +17,7 @@ mod deployment_keys;
 pub mod election;
 mod outdated_machines;
 mod placement;
+mod protections;
 pub(crate) mod refusals;
 
 use swell_records::{
@@ -39,6 +40,7 @@ pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
         placement::convert,
         data_in_place::convert,
         default_team::convert,
+        protections::convert,
     ];
 
     steps.iter().try_for_each(|step| step(tables))

@@ -1,6 +1,7 @@
 //! Fills in fields that records leave out while they are empty, so that they get golden bytes too.
 
 use swell_records::{
+    build::cache::SavedCache,
     failing_requests::{FailingRequests, RequestFault},
     fleet::{
         Environment, RegisteredGateway, Target,
@@ -10,7 +11,8 @@ use swell_records::{
         Absence, BoundData, Counts, Shortfall,
         state::{Demand, PlacedService, Placement, Scale},
     },
-    protection::Statement,
+    protection::{Lineage, Sharing, Statement},
+    release::Release,
     restore::{Detachment, HeldService, Restore},
     rollout::{Deployment, Healing, RolloutHead, RolloutTargets, Rotation},
     server::Servers,
@@ -45,6 +47,7 @@ pub(super) fn fill(world: &mut World) {
     edit(world, |servers: &mut Servers| servers.converted_after = Some(name("7.0")));
     edit(world, |restore: &mut Restore| restore.undeployed = [name("blog/staging")].into());
 
+    fill_protection(world);
     edit(world, fill_deployment);
     edit(world, |chunk: &mut RolloutTargets| chunk.sets.interrupted = chunk.sets.changed);
     edit(world, |rollout: &mut RolloutHead| {
@@ -56,6 +59,20 @@ pub(super) fn fill(world: &mut World) {
         history.may_lack_migrations = true;
         history.skipped_migrations = vec![TaskId(7)];
     });
+}
+
+fn fill_protection(world: &mut World) {
+    edit(world, |environment: &mut Environment| {
+        environment.policy.protection.uploaders = ["ci".into()].into();
+        environment.policy.shares_with = [(name("staging"), Sharing::Allowed)].into();
+        environment.policy.generation = Some(7);
+    });
+    edit(world, |release: &mut Release| {
+        release.uploaded_by = Some(statement().by);
+        release.reconfigured_by = vec![statement().by];
+        release.lineage = Lineage::unknown();
+    });
+    edit(world, |cache: &mut SavedCache| cache.admissions = [(name("production"), 7)].into());
 }
 
 fn fill_deployment(deployment: &mut Deployment) {

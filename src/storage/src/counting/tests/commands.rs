@@ -269,7 +269,7 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
         )
     }),
     ("environment removal", |world, _| {
-        after_undeploy(world, EnvironmentAction::Remove { name: name("production") })
+        after_undeploy(world, EnvironmentAction::Remove { name: name("production"), why: None })
     }),
     ("pipeline rename", |world, _| {
         after_undeploy(world, PipelineAction::Rename { name: name("shop"), to: name("store") })

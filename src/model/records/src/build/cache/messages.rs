@@ -1,8 +1,16 @@
 //! The cache-related values that runners and servers exchange, and that commands carry.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use swell_values::{digest::Digest, ids::BuildId, units::Millis};
+use swell_values::{
+    digest::Digest,
+    ids::{BuildId, EnvironmentName},
+    units::Millis,
+};
 use utoipa::ToSchema;
+
+use crate::protection::Lineage;
 
 /// The cache calls that a live attempt can make. Requests and responses are MessagePack, except for
 /// the bytes of objects. Every call is safe to repeat.
@@ -52,12 +60,16 @@ pub struct CacheKey {
 }
 
 /// The request for reusable work that an attempt sends before its checkout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lookup {
     /// Digest of all inputs that determine the artifact.
     pub inputs: Digest,
     /// One key for each `[[cache]]`.
     pub caches: Vec<CacheKey>,
+    /// The environments for which the pipeline file has a `[deploy]` section. They can only narrow
+    /// the offer.
+    #[serde(default)]
+    pub environments: BTreeSet<EnvironmentName>,
 }
 
 /// The work of earlier builds that an attempt may reuse.
@@ -103,6 +115,12 @@ pub struct Reuse {
     pub offer: Option<Box<Offer>>,
     /// The earlier build whose artifact this build reused instead of running.
     pub unchanged_since: Option<BuildId>,
+    /// Everything that was offered to any of its attempts.
+    #[serde(default, skip_serializing_if = "Lineage::is_cold")]
+    pub lineage: Lineage,
+    /// Whether its caches wait for the admission of a protected environment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_candidate: bool,
 }
 
 /// The result of an attempt's lookup of one cache.

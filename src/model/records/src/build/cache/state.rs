@@ -9,10 +9,12 @@ use swell_values::{
 use super::{CacheKey, NewCache};
 use crate::{
     build::Build,
-    tables::{Key, ReadTables, Record, Scan, Table, Tables, TablesError, key},
+    protection::{Admissions, Lineage},
+    tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
 };
 
 /// Maximum number of caches per family and scope. Older caches would be useful only after a revert.
+/// Admitted caches are counted apart, so that unreviewed builds cannot push them out.
 pub const FAMILY_MAX: usize = 4;
 
 /// A cache in the content store. Its objects never change.
@@ -29,6 +31,13 @@ pub struct SavedCache {
     pub saved_by: BuildId,
     /// The cache's position in [`CacheByUse`].
     pub last_use: u64,
+    /// Whether a protected environment may admit the cache's build. Nobody knows yet which build
+    /// that will be, so several builds can each keep a cache under the same key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_candidate: bool,
+    /// The protected environments that have admitted the cache's build.
+    #[serde(default, skip_serializing_if = "Admissions::is_empty")]
+    pub admissions: Admissions,
 }
 
 impl Record for SavedCache {
@@ -52,9 +61,14 @@ impl SavedCache {
         family: Digest,
     ) -> Result<Vec<Self>, TablesError> {
         let mut all: Vec<Self> =
-            tables.scan(&Scan::prefix(family_key(pipeline, scope, family)), FAMILY_MAX)?;
+            tables.scan(&Scan::prefix(family_key(pipeline, scope, family)), SCAN_RECORDS_MAX)?;
         all.sort_by_key(|saved| saved.last_use);
         Ok(all)
+    }
+
+    /// The lineage of a build that starts from this cache.
+    pub fn lineage(&self) -> Lineage {
+        Lineage { builds: [self.saved_by].into(), admissions: Some(self.admissions.clone()) }
     }
 
     fn listed(&self) -> CacheByUse {
@@ -63,6 +77,7 @@ impl SavedCache {
             pipeline: self.pipeline.clone(),
             scope: self.scope.clone(),
             key: self.cache.key,
+            candidate: self.is_candidate.then_some(self.saved_by),
         }
     }
 
@@ -98,12 +113,19 @@ pub struct CacheByUse {
     pipeline: PipelineName,
     scope: String,
     key: CacheKey,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    candidate: Option<BuildId>,
 }
 
 impl CacheByUse {
     /// The key of the cache that this index entry points to.
     pub fn cache_key(&self) -> Key {
-        family_key(&self.pipeline, &self.scope, self.key.family).then(self.key.files.hex().as_str())
+        let family = family_key(&self.pipeline, &self.scope, self.key.family);
+        let files = family.then(self.key.files.hex().as_str());
+        match self.candidate {
+            Some(build) => files.then(build.0),
+            None => files,
+        }
     }
 }
 

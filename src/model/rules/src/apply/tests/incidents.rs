@@ -161,7 +161,7 @@ fn urgent_deploy_of_a_baking_release_hurries_its_rollout() {
 fn only_an_operator_skips_a_bake_or_ends_a_hold_in_a_protected_environment() {
     let (mut world, file) = on_hold();
     let protection = Protection { operators: ["olga".to_owned()].into(), ..Protection::default() };
-    world.ok(ProtectionAction::Protect { environment: name("production"), protection });
+    world.ok(ProtectionAction::Protect { environment: name("production"), protection, why: None });
     let fix = world.release(3, &file);
     assert_eq!(world.refused(create(&fix, NOW)), "not_operator");
 

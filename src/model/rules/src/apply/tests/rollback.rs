@@ -548,6 +548,7 @@ fn history_keeps_a_good_release_whatever_failed_since() {
     for number in 0..200 {
         let release = swell_values::ids::ReleaseId { number: 100 + number, ..second.clone() };
         deployment.remember(PastRollout {
+            is_duplicate: false,
             release,
             rollout: RolloutId(number),
             end: RolloutState::RolledBack,

@@ -513,7 +513,7 @@ fn stragglers_follow_while_a_deploy_waits_for_its_approval() {
     let (mut world, _, _) = joined_late(4..8, QUARTER);
     let due = step(&world, 0);
     let protection = Protection { approvals: 1, ..Protection::default() };
-    world.ok(ProtectionAction::Protect { environment: name("production"), protection });
+    world.ok(ProtectionAction::Protect { environment: name("production"), protection, why: None });
     let release = world.release(3, &in_place(QUARTER));
     world.start(&release, Purpose::Deploy).unwrap();
     assert!(due.is_some() && world.deployment().next.is_some());

@@ -6,7 +6,7 @@ use swell_records::{
     build::{
         AttemptEnd, Build, BuildState,
         cache::{
-            CacheAction, CacheByUse, CacheTotals, Lookup, NewCache, Offer, OfferedCache,
+            CacheAction, CacheByUse, CacheKey, CacheTotals, Lookup, NewCache, Offer, OfferedCache,
             SavedCache, state::FAMILY_MAX,
         },
     },
@@ -74,13 +74,17 @@ fn make_offer<T: Tables>(
         return Ok(Subject::Build(build.id));
     }
 
-    let scopes = Scopes::of(&*context.tables, &build)?;
+    let scopes = Scopes::of(&*context.tables, &build, lookup)?;
     let mut offer =
         Offer { owner: scopes.owner, scope: scopes.written.clone(), ..Offer::default() };
     let unchanged = scopes.unchanged(&*context.tables, lookup.inputs)?;
-    if !build.reuse.is_forced && !build.is_of_fork() {
-        offer.unchanged_since =
-            unchanged.map(|found| found.build).filter(|found| intact == Some(*found));
+    if !build.reuse.is_forced
+        && !build.is_of_fork()
+        && let Some(found) = unchanged
+        && intact == Some(found.build)
+    {
+        offer.unchanged_since = Some(found.build);
+        build.reuse.lineage.add(&found.release.lineage);
     }
 
     if offer.unchanged_since.is_none() {
@@ -93,12 +97,14 @@ fn make_offer<T: Tables>(
                 saved_by: saved.saved_by,
             }));
             if let Some(saved) = found {
+                build.reuse.lineage.add(&saved.lineage());
                 saved.put_as_used(context.tables)?;
             }
         }
     }
 
     build.reuse.inputs = scopes.written.as_ref().map(|scope| scopes.name_of(scope, lookup.inputs));
+    build.reuse.is_candidate = !scopes.destinations.is_empty();
     build.reuse.offer = Some(Box::new(offer));
     save(context, build)
 }
@@ -110,7 +116,7 @@ fn save_cache<T: Tables>(
     bytes: u64,
     total_bytes_max: u64,
 ) -> Result<(), RuleError> {
-    let Offer { owner, scope, .. } = *build.reuse.offer.unwrap_or_default();
+    let Offer { owner, scope, .. } = *build.reuse.offer.clone().unwrap_or_default();
     let scope =
         scope.ok_or_else(|| invalid("cache", "this build is not allowed to save caches"))?;
     if bytes > total_bytes_max / 2 {
@@ -121,11 +127,7 @@ fn save_cache<T: Tables>(
     }
 
     let family = SavedCache::family(&*tables, &build.pipeline, &scope, cache.key.family)?;
-    // A cache with the same key exists if two builds ran concurrently, or if the objects of the
-    // first cache were lost.
-    let same = family.iter().find(|saved| saved.cache.key == cache.key);
-    let evicted = if family.len() >= FAMILY_MAX { family.first() } else { None };
-    if let Some(replaced) = same.or(evicted) {
+    for replaced in replaced_by(&build, cache.key, family) {
         replaced.remove(tables)?;
     }
 
@@ -143,12 +145,38 @@ fn save_cache<T: Tables>(
                 bytes,
                 saved_by: build.id,
                 last_use: 0,
+                is_candidate: build.reuse.is_candidate,
+                admissions: Default::default(),
             };
             return Ok(saved.put_as_used(tables)?);
         }
         forget_least_recently_used(tables)?;
     }
     Ok(())
+}
+
+/// The caches that give way when `build` saves one under `key`. `family` begins with the least
+/// recently used cache.
+fn replaced_by(build: &Build, key: CacheKey, family: Vec<SavedCache>) -> Vec<SavedCache> {
+    let mut replaced = Vec::new();
+    let mut admitted = Vec::new();
+    let mut others = Vec::new();
+    for saved in family.into_iter().rev() {
+        // A cache with the same key exists if two builds ran concurrently, or if the objects of the
+        // first cache were lost.
+        let is_same = saved.cache.key == key && (!saved.is_candidate || saved.saved_by == build.id);
+        if !saved.admissions.is_empty() {
+            admitted.push(saved);
+        } else if is_same {
+            replaced.push(saved);
+        } else {
+            others.push(saved);
+        }
+    }
+
+    replaced.extend(admitted.into_iter().skip(FAMILY_MAX));
+    replaced.extend(others.into_iter().skip(FAMILY_MAX - 1));
+    replaced
 }
 
 fn forget_least_recently_used<T: Tables>(tables: &mut T) -> Result<(), RuleError> {

@@ -1,10 +1,10 @@
 //! Decides which earlier work a build may reuse, and which builds may reuse its own. Both follow
-//! from the build's record, so a runner cannot influence them.
+//! from the build's record, so a runner cannot widen them.
 
 use swell_records::{
     build::{
         Build, Cause,
-        cache::{BuildByInputs, CacheKey, SavedCache},
+        cache::{BuildByInputs, CacheKey, Lookup, SavedCache},
     },
     pipeline::{ConsideredRef, Pipeline, Source, considered_key},
     release::{Artifact, Release, release_key},
@@ -14,9 +14,13 @@ use swell_records::{
 use swell_values::{digest::Digest, ids::BuildId};
 use swell_wire::build::{cache::keys::digest_of, secrets::secrets_of};
 
-use crate::image::pin;
+use crate::{
+    image::pin,
+    trust::{Destinations, claimed_scope},
+};
 
-/// The cache scopes of one build. A scope is a ref. Builds of the same ref trust each other.
+/// The cache scopes of one build. A scope is a ref. Builds of the same ref trust each other, unless
+/// they are bound for a protected environment.
 #[derive(Debug, Default)]
 pub struct Scopes {
     /// Identifies the pipeline together with its current source. An earlier or later pipeline of
@@ -28,6 +32,7 @@ pub struct Scopes {
     pub(super) own: Option<String>,
     /// The scope in which the build saves caches. None if it may not save any.
     pub(super) written: Option<String>,
+    pub(super) destinations: Destinations,
 }
 
 /// An earlier build whose artifact another build can reuse.
@@ -62,7 +67,11 @@ impl Unchanged {
 
 impl Scopes {
     /// Reads the current scopes of `build`.
-    pub fn of(tables: &impl ReadTables, build: &Build) -> Result<Self, TablesError> {
+    pub fn of(
+        tables: &impl ReadTables,
+        build: &Build,
+        lookup: &Lookup,
+    ) -> Result<Self, TablesError> {
         let pipeline: Option<Pipeline> = tables.get(&key(build.pipeline.as_str()))?;
         // A cache may contain files derived from private submodules, which a fork must not read.
         let Some(pipeline) = pipeline
@@ -78,7 +87,9 @@ impl Scopes {
             _ if build.is_of_fork() => (build.git_ref.clone(), false),
             _ if build.cause == Cause::Push => (build.git_ref.clone(), true),
             Some(head) => (build.git_ref.clone(), head.commit == build.commit),
-            None => (format!("by hand {}", build.git_ref), true),
+            // The servers chose the commit of a scheduled build themselves.
+            None if matches!(build.cause, Cause::Schedule(_)) => (build.git_ref.clone(), true),
+            None => (claimed_scope(&build.git_ref), true),
         };
         let source = match &pipeline.source {
             Source::Hosted(name) => name.as_str(),
@@ -98,6 +109,7 @@ impl Scopes {
             // A tag is built only once, so it saves no caches.
             written: (is_writer && !build.git_ref.starts_with("refs/tags/")).then_some(scope),
             default,
+            destinations: Destinations::of(tables, build, &lookup.environments)?,
         })
     }
 
@@ -116,6 +128,7 @@ impl Scopes {
             if let Some(found) =
                 tables.get::<BuildByInputs>(&key(self.name_of(scope, inputs).hex().as_str()))?
                 && let Some(unchanged) = Unchanged::of(tables, found.build)?
+                && self.destinations.trust_artifact(tables, &unchanged.release)?
             {
                 return Ok(Some(unchanged));
             }
@@ -138,6 +151,8 @@ impl Scopes {
         all.retain(|saved| {
             saved.owner == self.owner && !(build.is_of_fork() && saved.cache.key.has_secrets)
         });
+        all.retain(|saved| self.destinations.trust(&saved.lineage()));
+
         // If both scopes have this key, prefer the branch's own cache. It may have been saved to
         // replace a cache whose objects were lost.
         Ok(all.into_iter().max_by_key(|saved| {

@@ -69,8 +69,9 @@ fn key_of(lock: u8) -> CacheKey {
 fn start(world: &mut World, build: BuildId, tree: u8, lock: u8) -> Offer {
     world.ok(BuildAction::Assign { build, runner: name("r1") });
     world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
-    let lookup = Lookup { inputs: Digest([tree; 32]), caches: vec![key_of(lock)] };
-    let scopes = Scopes::of(&world.tables, &world.get(key(build.0))).unwrap();
+    let environments = [name("production"), name("europe")].into();
+    let lookup = Lookup { inputs: Digest([tree; 32]), caches: vec![key_of(lock)], environments };
+    let scopes = Scopes::of(&world.tables, &world.get(key(build.0)), &lookup).unwrap();
     let intact = scopes.unchanged(&world.tables, lookup.inputs).unwrap().map(|found| found.build);
     world.ok(CacheAction::Offer { build, attempt: 1, lookup, intact });
     *world.get::<Build>(key(build.0)).reuse.offer.unwrap_or_default()
@@ -242,7 +243,10 @@ fn build_of_a_push_may_save_although_its_branch_has_moved_on() {
     world.ok(BuildAction::Assign { build, runner: name("r1") });
     request(world, MAIN, 2, Cause::Push);
     assert_eq!(
-        Scopes::of(&world.tables, &world.get(key(build.0))).unwrap().written.as_deref(),
+        Scopes::of(&world.tables, &world.get(key(build.0)), &Lookup::default())
+            .unwrap()
+            .written
+            .as_deref(),
         Some(MAIN)
     );
 }
@@ -419,7 +423,11 @@ fn lookup_of_more_caches_than_a_file_may_have_is_refused() {
     let build = request(world, MAIN, 1, Cause::Push);
     start(world, build, 1, 1);
     let offer = |count| {
-        let lookup = Lookup { inputs: Digest::default(), caches: vec![key_of(1); count] };
+        let lookup = Lookup {
+            inputs: Digest::default(),
+            caches: vec![key_of(1); count],
+            ..Default::default()
+        };
         CacheAction::Offer { build, attempt: 1, lookup, intact: None }
     };
     world.ok(offer(CACHES_MAX));

@@ -31,10 +31,11 @@ use super::{
 };
 use crate::{
     context::{Context, invalid},
-    detachment,
+    copies, detachment,
     policy::check_request,
     rollout::planning::{blocked, check_release, settings},
     secret::{pins, versions::Pins},
+    trust,
 };
 
 /// Once this many releases are quarantined, those whose artifact was deleted are dropped from the
@@ -288,7 +289,10 @@ pub(crate) fn quarantine<T: Tables>(
         reason,
         at: context.at,
     });
-    Ok(())
+
+    copies::mark_duplicates(context.tables, deployment, release)?;
+    let release = context.release(release)?;
+    Ok(trust::withdraw(context.tables, &deployment.environment, &release)?)
 }
 
 /// Creates a rollout for each environment that deploys `branch` automatically. If one rollout
@@ -298,15 +302,13 @@ pub(crate) fn create_automatic_rollouts<T: Tables>(
     release: &Release,
     branch: &str,
 ) -> Result<(), RuleError> {
+    let reason = match release.uploaded_by {
+        Some(_) => StartReason::Upload(branch.to_owned()),
+        None => StartReason::Branch(branch.to_owned()),
+    };
     for (environment, deploy) in &release.file.deploy {
         if deploy.is_automatic_for(branch) {
-            create_automatic(
-                context,
-                environment,
-                release,
-                StartReason::Branch(branch.to_owned()),
-                &release.by,
-            )?;
+            create_automatic(context, environment, release, reason.clone(), &release.by)?;
         }
     }
     Ok(())
@@ -421,7 +423,9 @@ fn check_commit<T: Tables>(context: &Context<'_, T>, release: &Release) -> Resul
     for deployment in deployments_of(context.tables, &release.id.pipeline)? {
         for Quarantined { release: id, rollout, .. } in deployment.quarantined {
             let other: Option<Release> = context.tables.get(&release_key(&id))?;
-            if id != release.id && other.is_some_and(|other| other.commit == release.commit) {
+            // The commit of an upload is only a claim.
+            let built = other.filter(|other| other.uploaded_by.is_none());
+            if id != release.id && built.is_some_and(|other| other.commit == release.commit) {
                 let environment = Subject::Environment(deployment.environment);
                 return Err(Rejection::Quarantined { release: id, environment, rollout }.into());
             }

@@ -214,12 +214,18 @@ fn copy_release<T: Tables>(
 
     context.tables.put(&pipeline)?;
     let file = pin(context, &pipeline, &base.commit, file, Some(&base.file))?;
+    let mut reconfigured_by = base.reconfigured_by.clone();
+    if file != base.file && !reconfigured_by.contains(by) {
+        reconfigured_by.push(by.clone());
+    }
+
     let release = Release {
         id: id.clone(),
         file,
         by: by.clone(),
         authors: base.authors.clone().and(by),
         created_at: context.at,
+        reconfigured_by,
         ..base
     };
 

@@ -40,7 +40,7 @@ use crate::{
         },
         stragglers::Pace,
     },
-    task,
+    task, trust,
 };
 
 /// Starts a blocked rollout, which becomes the running rollout of its deployment.
@@ -128,6 +128,7 @@ pub(super) fn start<T: Tables>(
         preempt(context, &mut deployment, &rollout)?;
     }
 
+    trust::admit(context.tables, &environment, &release)?;
     restart::supersede(context, &mut deployment)?;
     traffic::start(context, &mut deployment, &rollout, &release, secret)?;
     detachment::attach::rollout_starts(context, &mut deployment)?;

@@ -23,7 +23,7 @@ use super::{catch_up::follow_stable, event_reason::EventReason, hold, traffic};
 use crate::{
     assignment::assigned_release,
     context::{Context, Draft},
-    detachment,
+    copies, detachment,
     placement::rollouts::carriers,
     port_leases, task,
 };
@@ -204,8 +204,13 @@ pub(super) fn end<T: Tables>(
     deployment.rollout = deployment.rollout.filter(|id| *id != rollout.id);
     deployment.next = deployment.next.filter(|id| *id != rollout.id);
     deployment.rollback = deployment.rollback.filter(|id| *id != rollout.id);
-    let past =
-        PastRollout { release: rollout.release.clone(), rollout: rollout.id, end, at: context.at };
+    let past = PastRollout {
+        release: rollout.release.clone(),
+        rollout: rollout.id,
+        end,
+        at: context.at,
+        is_duplicate: false,
+    };
     deployment.remember(past);
     context.put_deployment(&mut deployment)?;
     context.tables.delete::<OpenRollout>(&OpenRollout::of(&rollout).key())?;
@@ -242,6 +247,7 @@ fn make_stable<T: Tables>(
     settle_left_out(context, deployment, rollout, &members)?;
     free_ports(context, deployment, rollout, &members)?;
     deployment.stable = Some(rollout.release.clone());
+    copies::mark_duplicates(context.tables, deployment, &rollout.release)?;
     detachment::attach::rollout_deployed(context, deployment)?;
     // The failures were those of the replaced release. If this one fails too, the leader
     // records that again.

@@ -16,7 +16,7 @@ fn removal_leaves_only_used_numbers_and_a_new_pipeline_of_the_name_inherits_noth
     world.ok(ArtifactAction::Delete {
         digests: expired_artifacts(&world.tables, world.now, 9).unwrap(),
     });
-    world.ok(EnvironmentAction::Remove { name: name("production") });
+    world.ok(EnvironmentAction::Remove { name: name("production"), why: None });
 
     let before = World::with_fleet(2, FILE).0.tables.in_use();
     let left = world.tables.in_use();
