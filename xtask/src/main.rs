@@ -23,6 +23,7 @@ mod torture;
 mod ui;
 mod upgrade;
 mod vm;
+mod zoo;
 
 use std::process::ExitCode;
 
@@ -58,6 +59,8 @@ Measure and document:
   history DIR [--days 30] [--builds 500000] [--events 20000000] [--releases 50000] [--seed 1]
                               Generate the data directory of a server with a long history
   judge                       Simulate canary analysis, and update its table and plot in docs/
+  zoo [--binary FILE] [--at-once 10] [--bake 30s] [CASE...]
+                              Deploy bad and good releases under traffic, and print what the judge did
   screenshots [--out DIR]     Take a screenshot of every dashboard page, and update docs/images/
 
 Builds go to $CARGO_TARGET_DIR. The default is ${XDG_CACHE_HOME:-~/.cache}/groundswell/target.";
@@ -95,6 +98,7 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
         ["simulate", options @ ..] => simulate::run(&simulate::Options::parse(options)?),
         ["upgrade"] => test::set_up(test::Tier::Quick).and_then(|()| upgrade::run()),
         ["judge"] => judge::run(),
+        ["zoo", arguments @ ..] => zoo::run(arguments),
         ["chaos", options @ ..] => chaos::run(&chaos::Options::parse(options)?),
         ["torture", options @ ..] => torture::run(options),
         ["fuzz-api", arguments @ ..] => fuzz_api::run(arguments),
