@@ -11,15 +11,8 @@ use std::{
 const ROOT: &str = "../..";
 
 /// Everything that the bundle is made from, relative to [`ROOT`].
-const INPUTS: [&str; 7] = [
-    "ui/src",
-    "ui/scripts",
-    "ui/package.json",
-    LOCK_FILE,
-    "ui/.npmrc",
-    "ui/tsconfig.json",
-    "src/http/src/openapi.json",
-];
+const INPUTS: [&str; 6] =
+    ["ui/src", "ui/scripts", "ui/package.json", LOCK_FILE, "ui/.npmrc", "ui/tsconfig.json"];
 
 const LOCK_FILE: &str = "ui/package-lock.json";
 

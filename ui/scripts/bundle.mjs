@@ -7,15 +7,6 @@ import svelte from "esbuild-svelte";
 export const root = fileURLToPath(new URL("..", import.meta.url));
 export const assetPath = "/ui/assets";
 
-/** The least role that may call each operation, by method and path. Operations open to viewers are left out. */
-function roles() {
-  const { paths } = JSON.parse(readFileSync(join(root, "../src/http/src/openapi.json"), "utf8"));
-  const entries = Object.entries(paths).flatMap(([path, operations]) =>
-    Object.entries(operations).map(([method, operation]) => [`${method} ${path}`, operation["x-role"]]),
-  );
-  return Object.fromEntries(entries.filter(([, role]) => role && role !== "viewer"));
-}
-
 export function options({ development }) {
   return {
     absWorkingDir: root,
@@ -29,7 +20,6 @@ export function options({ development }) {
     format: "esm",
     target: ["chrome123", "firefox124", "safari17.5"],
     conditions: ["svelte", "browser", "production"],
-    define: { OPERATION_ROLES: JSON.stringify(roles()) },
     minify: !development,
     sourcemap: development && "inline",
     legalComments: "none",

@@ -222,7 +222,7 @@ pub fn documented() -> Vec<Documented> {
         // The response has a token that reaches a release before users get it.
         of(may(P::Preview, On::Path), routes!(previews::get)),
         of(may(P::Pause, On::Path), routes!(rollouts::pause)),
-        of(may(P::Pause, On::Path), routes!(rollouts::resume)),
+        of(may(P::Resume, On::Path), routes!(rollouts::resume)),
         of(may(P::Abort, On::Path), routes!(rollouts::abort)),
         of(may(P::SkipGate, On::Path), routes!(rollouts::promote)),
         of(may(P::Approve, On::Path), routes!(protections::approve)),

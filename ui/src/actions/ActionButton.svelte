@@ -1,7 +1,8 @@
 <!-- Opens the dialog of an action, or says who may if this person may not. -->
 <script lang="ts">
-  import { session } from "../api/session.svelte";
+  import { decision } from "../api/permissions.svelte";
   import Icon from "../components/Icon.svelte";
+  import { asSentence } from "../text/format";
   import { type Action, actions } from "./action.svelte";
 
   interface Props {
@@ -13,15 +14,15 @@
   let { action, label = action.label, primary = false, small = false }: Props = $props();
 
   const id = $props.id();
-  const whoMay = $derived(session.whoMay(action.operation));
-  const refusal = $derived(`Only ${whoMay} may do this.`);
+  const answer = $derived(decision(action.needs));
+  const refusal = $derived(answer?.refusal && asSentence(answer.refusal));
   let anchor = $state<DOMRect>();
 
   const explain = (event: Event) => (anchor = (event.currentTarget as Element).getBoundingClientRect());
   const hide = () => (anchor = undefined);
 </script>
 
-{#if whoMay}
+{#if refusal}
   <button
     class={["button", { small }]}
     aria-disabled="true"
@@ -36,7 +37,7 @@
     <Icon icon={action.icon} size={14} />{label}
   </button>
   <span {id} role="tooltip" hidden={!anchor} style:--top="{anchor?.bottom}px" style:--right="{anchor?.right}px">{refusal}</span>
-{:else}
+{:else if answer}
   <button class={["button", { primary, small }]} aria-haspopup="dialog" onclick={() => (actions.open = action)}>
     <Icon icon={action.icon} size={14} />{label}
   </button>
@@ -54,6 +55,9 @@
     background: var(--text);
     color: var(--page);
     font-size: 12.5px;
-    white-space: nowrap;
+    width: max-content;
+    max-width: 280px;
+    white-space: normal;
+    text-align: left;
   }
 </style>

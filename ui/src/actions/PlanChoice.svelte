@@ -82,7 +82,7 @@
 {#if quarantine}
   <Notice
     text="{quarantine.release} is quarantined in {environment}: {quarantine.why}"
-    hint="Choose another release, push a fix, or have an admin clear the quarantine on the Environments page."
+    hint="Choose another release, push a fix, or clear the quarantine on the Environments page."
   />
 {:else if environment}
   <Loaded query={plan}>

@@ -1,6 +1,6 @@
 // Describes what an action is, and holds the one whose dialog is open.
 import type { IconNode } from "lucide";
-import type { Operation } from "../api/session.svelte";
+import type { Need } from "../api/permissions.svelte";
 import type { Impact, Plan } from "../api/types";
 
 /** What the person has entered in the dialog. */
@@ -54,7 +54,7 @@ export interface Action {
   title: string;
   /** What the action will do, in whole sentences. */
   effect: string;
-  operation: Operation;
+  needs: Need;
   danger?: boolean;
   reason?: "optional" | "required";
   /** Without `initial`, the person must choose. With `code`, it appears only after a refusal with that code. */

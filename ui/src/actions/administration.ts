@@ -1,7 +1,8 @@
 // The actions on environments, targets, gateways and secrets.
 import { Ban, CircleCheck, Eye, ShieldOff, Snowflake, Sun, Trash2 } from "lucide";
 import { api, body } from "../api/client";
-import { fromBase64 } from "../text/format";
+import { administer } from "../api/permissions.svelte";
+import { fromBase64, pipelineOf } from "../text/format";
 import { type Action, flag } from "./action.svelte";
 
 export const freeze = (name: string): Action => ({
@@ -9,7 +10,7 @@ export const freeze = (name: string): Action => ({
   icon: Snowflake,
   title: `Freeze ${name}`,
   effect: `This forbids deploys to ${name} until it is unfrozen. Rollbacks stay possible. Whoever tries to deploy sees why.`,
-  operation: "post /v1/environments/{name}/freeze",
+  needs: administer,
   reason: "required",
   command: () => ["env", "freeze", name],
   async run({ why = "" }, headers) {
@@ -23,7 +24,7 @@ export const unfreeze = (name: string): Action => ({
   icon: Sun,
   title: `Unfreeze ${name}`,
   effect: `This allows deploys to ${name} again. Rollouts that wait for the end of the freeze start at once.`,
-  operation: "post /v1/environments/{name}/unfreeze",
+  needs: administer,
   command: () => ["env", "unfreeze", name],
   async run(_, headers) {
     await api.POST("/v1/environments/{name}/unfreeze", { params: { path: { name } }, headers });
@@ -36,7 +37,7 @@ export const clearQuarantine = (name: string, release: string): Action => ({
   icon: ShieldOff,
   title: `Clear the quarantine of ${release}`,
   effect: `${release} was rolled back in ${name}. This allows it to be deployed there again, but does not deploy it.`,
-  operation: "post /v1/environments/{name}/quarantine/{release}/clear",
+  needs: { permission: "lift-quarantine", pipeline: pipelineOf(release), environment: name },
   command: () => ["env", "unquarantine", name, release],
   async run(_, headers) {
     await api.POST("/v1/environments/{name}/quarantine/{release}/clear", { params: { path: { name, release } }, headers });
@@ -49,7 +50,7 @@ export const cordon = (name: string): Action => ({
   icon: Ban,
   title: `Cordon ${name}`,
   effect: `This excludes ${name} from rollouts, and from traffic while other targets serve. Its instances keep running.`,
-  operation: "post /v1/targets/{name}/cordon",
+  needs: administer,
   reason: "required",
   command: () => ["fleet", "cordon", name],
   async run({ why = "" }, headers) {
@@ -63,7 +64,7 @@ export const uncordon = (name: string): Action => ({
   icon: CircleCheck,
   title: `Uncordon ${name}`,
   effect: `This includes ${name} in rollouts and traffic again.`,
-  operation: "post /v1/targets/{name}/uncordon",
+  needs: administer,
   command: () => ["fleet", "uncordon", name],
   async run(_, headers) {
     await api.POST("/v1/targets/{name}/uncordon", { params: { path: { name } }, headers });
@@ -76,7 +77,7 @@ export const removeGateway = (gateway: string): Action => ({
   icon: Trash2,
   title: `Remove gateway ${gateway}`,
   effect: `Nothing will wait for ${gateway} or report it as lost. It returns if it connects again, unless you revoke its token.`,
-  operation: "delete /v1/gateways/{gateway}",
+  needs: administer,
   command: () => ["gateway", "rm", gateway],
   async run(_, headers) {
     await api.DELETE("/v1/gateways/{gateway}", { params: { path: { gateway } }, headers });
@@ -89,7 +90,7 @@ export const reveal = (name: string, environment?: string | null): Action => ({
   icon: Eye,
   title: `Reveal ${name}${environment ? ` for ${environment}` : ""}`,
   effect: "This shows the current value on your screen. The audit log records that you read it.",
-  operation: "post /v1/secrets/{name}/reveal",
+  needs: administer,
   reason: "optional",
   command: () => ["secret", "reveal", name, ...flag("--env", environment)],
   async run({ why }, headers) {

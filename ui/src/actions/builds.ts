@@ -12,7 +12,7 @@ export const build = (pipeline: string): Action => ({
   title: `Build ${pipeline}`,
   effect:
     "This builds the newest commit of a branch or tag. If the pipeline file deploys that branch by itself, a rollout follows.",
-  operation: "post /v1/builds",
+  needs: { permission: "build", pipeline },
   fields: [{ name: "ref", label: "Branch or tag", placeholder: "The default branch" }],
   option: { label: "Build the commit again if it has a build already" },
   command: ({ texts, checked }) => ["build", pipeline, ...flag("--ref", texts.ref), ...(checked ? ["--again"] : [])],
@@ -27,7 +27,7 @@ export const retry = ({ id, pipeline, commit }: Build): Action => ({
   icon: RotateCw,
   title: `Retry build ${id}`,
   effect: `This queues commit \`${shortHash(commit)}\` of ${pipeline} again. If it passes, it may be deployed like any other.`,
-  operation: "post /v1/builds/{id}/retry",
+  needs: { permission: "build", pipeline },
   command: () => ["retry", id],
   async run(_, headers) {
     const queued = await body(api.POST("/v1/builds/{id}/retry", { params: { path: { id } }, headers }));
@@ -35,12 +35,12 @@ export const retry = ({ id, pipeline, commit }: Build): Action => ({
   },
 });
 
-export const cancel = ({ id }: Build): Action => ({
+export const cancel = ({ id, pipeline }: Build): Action => ({
   label: "Cancel build",
   icon: CircleStop,
   title: `Cancel build ${id}`,
   effect: "This stops the build. It makes no release, and nothing is deployed.",
-  operation: "post /v1/builds/{id}/cancel",
+  needs: { permission: "build", pipeline },
   danger: true,
   reason: "optional",
   command: () => ["abort", id],

@@ -11,7 +11,7 @@ export function addDomain(pipeline: string, environment: string, services: strin
     icon: Plus,
     title: `Add a domain to ${pipeline} in ${environment}`,
     effect: "Gateways serve the name at once. If the cluster has ordered a certificate before, it orders one for this name too.",
-    operation: "post /v1/domains",
+    needs: { permission: "manage-domains", pipeline, environment },
     choice: {
       label: "Leads to",
       options: [
@@ -37,12 +37,18 @@ export function addDomain(pipeline: string, environment: string, services: strin
   };
 }
 
-export const removeDomain = (domain: string): Action => ({
+/** A base domain has no service, and belongs to the cluster. */
+function deploymentOf(service?: string | null) {
+  const [pipeline, environment] = service?.split("/") ?? [];
+  return { pipeline, environment };
+}
+
+export const removeDomain = (domain: string, service?: string | null): Action => ({
   label: "Remove domain",
   icon: Trash2,
   title: `Remove ${domain}`,
   effect: "Gateways stop serving the name at once. A certificate that was ordered with it is removed too.",
-  operation: "delete /v1/domains/{domain}",
+  needs: { permission: "manage-domains", ...deploymentOf(service) },
   danger: true,
   command: () => ["domain", "rm", domain],
   async run(_, headers) {
@@ -58,7 +64,7 @@ export const startMaintenance = (pipeline: string, name: string): Action => ({
   icon: Wrench,
   title: `Start maintenance of ${pipeline} in ${name}`,
   effect: "All users get a page with status 503. Instances and tasks keep running, and a canary pauses.",
-  operation: `post ${maintenancePath}`,
+  needs: { permission: "set-maintenance", pipeline, environment: name },
   danger: true,
   fields: [{ name: "message", label: "Message for users", placeholder: "We are back at 14:00 UTC." }],
   command: ({ texts }) => ["maintenance", "on", pipeline, "--env", name, ...flag("--message", texts.message)],
@@ -74,7 +80,7 @@ export const endMaintenance = (pipeline: string, name: string): Action => ({
   icon: Play,
   title: `End maintenance of ${pipeline} in ${name}`,
   effect: "Users reach the services again.",
-  operation: `delete ${maintenancePath}`,
+  needs: { permission: "set-maintenance", pipeline, environment: name },
   command: () => ["maintenance", "off", pipeline, "--env", name],
   async run(_, headers) {
     await api.DELETE(maintenancePath, { params: { path: { name, pipeline } }, headers });

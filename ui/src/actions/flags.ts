@@ -6,7 +6,6 @@ import { neutralize } from "../text/neutralize";
 import { type Action, type Field, flag, type Input } from "./action.svelte";
 
 const path = "/v1/pipelines/{name}/flags/{flag}";
-const operation = `post ${path}` as const;
 
 const options: [string, string][] = [
   ["on", "On"],
@@ -61,8 +60,8 @@ const setting = (
   pipeline: string,
   environment: string,
   nameOf: (input: Input) => string,
-): Pick<Action, "operation" | "reason" | "command" | "run"> => ({
-  operation,
+): Pick<Action, "needs" | "reason" | "command" | "run"> => ({
+  needs: { permission: "set-flag", pipeline, environment },
   reason: "optional",
   command: (input) => ["flag", "set", pipeline, nameOf(input), "--env", environment, ...valueOf(input).words],
   async run(input, headers) {
@@ -106,7 +105,7 @@ export const undoFlag = (pipeline: string, { name, environment, summary, undo }:
   icon: Undo2,
   title: `Undo the last change of ${name}`,
   effect: `The flag goes from ${summary} back to ${undo} in ${environment}. Services see that at once.`,
-  operation,
+  needs: { permission: "set-flag", pipeline, environment },
   reason: "optional",
   command: () => ["flag", "undo", pipeline, name, "--env", environment],
   async run({ why }, headers) {
@@ -121,7 +120,7 @@ export const removeFlag = (pipeline: string, { name, environment }: Flag): Actio
   icon: Trash2,
   title: `Remove ${name} from ${environment}`,
   effect: "Services then use the default in their code. `swell flag undo` brings the flag back.",
-  operation,
+  needs: { permission: "set-flag", pipeline, environment },
   danger: true,
   reason: "optional",
   command: () => ["flag", "rm", pipeline, name, "--env", environment],

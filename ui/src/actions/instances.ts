@@ -1,6 +1,7 @@
 // The actions that change where instances run. Each shows what would start and stop.
 import { ArrowRightLeft, LogOut, Scaling, Tag } from "lucide";
 import { api, body } from "../api/client";
+import { administer } from "../api/permissions.svelte";
 import type { Impact, ServiceHealth } from "../api/types";
 import { type Action, flag, type Input } from "./action.svelte";
 
@@ -33,7 +34,7 @@ export const scale = (pipeline: string, environment: string, { name, wanted }: S
   icon: Scaling,
   title: `Scale ${name} in ${environment}`,
   effect: "This starts or stops instances at once, without a release. The number holds until the one in `swell.toml` changes.",
-  operation: "post /v1/environments/{name}/scale",
+  needs: { permission: "scale", pipeline, environment },
   reason: "optional",
   fields: [
     { name: "count", label: "Instances", placeholder: "1 to 1000", initial: `${wanted}`, required: true, pattern: "[0-9]{1,4}" },
@@ -50,7 +51,7 @@ export const move = (pipeline: string, environment: string, service: string): Ac
   icon: ArrowRightLeft,
   title: `Move ${service} in ${environment}`,
   effect: "This binds an instance to another target, once its old target is drained or removed. It copies and deletes no data.",
-  operation: "post /v1/environments/{name}/move",
+  needs: administer,
   danger: true,
   reason: "optional",
   fields: [
@@ -79,7 +80,7 @@ export const drain = (name: string): Action => ({
   icon: LogOut,
   title: `Drain ${name}`,
   effect: `This stops the instances on ${name}, once their replacements serve. It stays drained until you uncordon it.`,
-  operation: "post /v1/targets/{name}/drain",
+  needs: administer,
   danger: true,
   reason: "optional",
   force: outage,
@@ -94,7 +95,7 @@ export const relabel = (name: string): Action => ({
   icon: Tag,
   title: `Relabel ${name}`,
   effect: `This changes the labels of ${name}. Services start and stop there as their selectors say.`,
-  operation: "post /v1/targets/{name}/relabel",
+  needs: administer,
   force: outage,
   fields: [
     { name: "set", label: "Labels to set", placeholder: "role=db rack=7", pattern: "([^ =]+=[^ ]*( +|$))+" },

@@ -15,7 +15,7 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
   icon: Rocket,
   title: `Deploy ${pipeline}`,
   effect: "This starts a rollout of the chosen release.",
-  operation: "post /v1/rollouts",
+  needs: { permission: "deploy", pipeline, environment },
   reason: "optional",
   plan: { pipeline, environment, release },
   option: { label: "If the environment is frozen, wait for the end of the freeze" },
@@ -52,6 +52,7 @@ export const deploy = (pipeline: string, environment?: string, release?: string)
 /** The deploy that ends a detachment. It asks what the cluster cannot know after a restore. */
 export const deployDetached = (pipeline: string, environment: string): Action => ({
   ...deploy(pipeline, environment),
+  needs: { permission: "attach", pipeline, environment },
   effect:
     "This replaces what the targets have kept since the restore. The release gets the secrets and flags that the cluster has now.",
   choice: { label: "If the release has a migration", options: migrationOptions },
@@ -85,7 +86,7 @@ export const deployDetached = (pipeline: string, environment: string): Action =>
 });
 
 const aftermath =
-  "The release that is taken back is quarantined until an admin clears it. " +
+  "The release that is taken back is quarantined until somebody clears it. " +
   "Automatic deploys are put on hold until somebody resumes them or deploys another build by hand.";
 
 export const rollBack = (pipeline: string, environment: string, release?: string): Action => ({
@@ -93,7 +94,7 @@ export const rollBack = (pipeline: string, environment: string, release?: string
   icon: Undo2,
   title: `Roll back ${pipeline} in ${environment}`,
   effect: "A rollback skips the bakes, ignores a freeze, and replaces a deploy that is in progress. " + aftermath,
-  operation: "post /v1/rollbacks",
+  needs: { permission: "roll-back", pipeline, environment },
   danger: true,
   reason: "optional",
   plan: { pipeline, environment, release, rollback: true },
@@ -109,7 +110,7 @@ export const restart = (pipeline: string, environment: string): Action => ({
   icon: RotateCw,
   title: `Restart ${pipeline} in ${environment}`,
   effect: "This replaces the instances by new ones of the same release, a few targets at a time. Cordoned targets are left out.",
-  operation: "post /v1/restarts",
+  needs: { permission: "restart", pipeline, environment },
   reason: "optional",
   command: () => ["restart", pipeline, "--env", environment],
   async run({ why }, headers) {
@@ -118,12 +119,12 @@ export const restart = (pipeline: string, environment: string): Action => ({
   },
 });
 
-export const pause = ({ id, release, environment }: Rollout): Action => ({
+export const pause = ({ id, pipeline, release, environment }: Rollout): Action => ({
   label: "Pause",
   icon: Pause,
   title: `Pause rollout ${id}`,
   effect: `The rollout of ${release} to ${environment} stops before its next change, until a person resumes or aborts it.`,
-  operation: "post /v1/rollouts/{id}/pause",
+  needs: { permission: "pause", pipeline, environment },
   reason: "optional",
   command: () => ["pause", id],
   async run({ why }, headers) {
@@ -132,12 +133,12 @@ export const pause = ({ id, release, environment }: Rollout): Action => ({
   },
 });
 
-export const resume = ({ id, release, environment }: Rollout): Action => ({
+export const resume = ({ id, pipeline, release, environment }: Rollout): Action => ({
   label: "Resume",
   icon: Play,
   title: `Resume rollout ${id}`,
   effect: `The rollout of ${release} to ${environment} continues. If a gate paused it, that bake is repeated.`,
-  operation: "post /v1/rollouts/{id}/resume",
+  needs: { permission: "resume", pipeline, environment },
   command: () => ["resume", id],
   async run(_, headers) {
     await api.POST("/v1/rollouts/{id}/resume", { params: { path: { id } }, headers });
@@ -145,7 +146,7 @@ export const resume = ({ id, release, environment }: Rollout): Action => ({
   },
 });
 
-export const promote = ({ id, release, wave, wait_code }: Rollout): Action => ({
+export const promote = ({ id, pipeline, environment, release, wave, wait_code }: Rollout): Action => ({
   label: "Promote",
   icon: FastForward,
   title: `Promote rollout ${id}`,
@@ -153,7 +154,7 @@ export const promote = ({ id, release, wave, wait_code }: Rollout): Action => ({
     wait_code === "region-unhealthy"
       ? `This lets ${release} enter the next region although its targets are not healthy. That needs the option below, and a reason.`
       : `This skips the current gate of wave ${wave}, so ${release} goes on without its verdict.`,
-  operation: "post /v1/rollouts/{id}/promote",
+  needs: { permission: "skip-gate", pipeline, environment },
   reason: "optional",
   option: { label: "Go on even if targets are not healthy", needsReason: true },
   urgent: "Skip all later bakes too",
@@ -169,7 +170,7 @@ export const promote = ({ id, release, wave, wait_code }: Rollout): Action => ({
   },
 });
 
-export const abort = ({ id, release, environment, stable, irreversible }: Rollout): Action => ({
+export const abort = ({ id, pipeline, release, environment, stable, irreversible }: Rollout): Action => ({
   label: "Abort",
   icon: CircleStop,
   title: `Abort rollout ${id}`,
@@ -180,7 +181,7 @@ export const abort = ({ id, release, environment, stable, irreversible }: Rollou
     (irreversible
       ? ` ${release} is marked irreversible: the earlier release may not work with the data that it has written.`
       : ""),
-  operation: "post /v1/rollouts/{id}/abort",
+  needs: { permission: "abort", pipeline, environment },
   danger: true,
   reason: "optional",
   command: () => ["abort", id],

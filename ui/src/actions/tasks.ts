@@ -10,21 +10,21 @@ export const runNow = (pipeline: string, environment: string, task: string): Act
   icon: Play,
   title: `Run ${task} in ${environment}`,
   effect: `This runs ${task} once on one target, with the stable release of ${pipeline}. Its schedule does not change.`,
-  operation: "post /v1/tasks",
+  needs: { permission: "run-command", pipeline, environment },
   command: () => ["run", pipeline, "--env", environment, ...flag("--task", task), "--detach"],
   async run(_, headers) {
     return { go: to.task((await body(api.POST("/v1/tasks", { body: { pipeline, environment, task }, headers }))).id) };
   },
 });
 
-export const cancel = ({ id, rollout }: Task): Action => ({
+export const cancel = ({ id, pipeline, environment, rollout }: Task): Action => ({
   label: "Cancel task",
   icon: CircleStop,
   title: `Cancel task ${id}`,
   effect:
     "This stops the command, or keeps it from starting. What it has done so far is not undone." +
     (rollout ? ` Rollout ${rollout} needs this task to succeed.` : ""),
-  operation: "post /v1/tasks/{id}/cancel",
+  needs: { permission: "run-command", pipeline, environment },
   danger: true,
   reason: "optional",
   command: () => ["task", "cancel", id],
@@ -34,14 +34,14 @@ export const cancel = ({ id, rollout }: Task): Action => ({
   },
 });
 
-export const resolve = ({ id, rollout }: Task): Action => ({
+export const resolve = ({ id, pipeline, environment, rollout }: Task): Action => ({
   label: "Resolve",
   icon: Gavel,
   title: `Resolve task ${id}`,
   effect:
     "Nobody knows how much of its work the command did. Check what it changed, and record what you found." +
     (rollout ? ` If rollout ${rollout} still waits for it, the rollout takes your decision as the task's result.` : ""),
-  operation: "post /v1/tasks/{id}/resolve",
+  needs: { permission: "run-command", pipeline, environment },
   reason: "required",
   choice: {
     label: "Decision",

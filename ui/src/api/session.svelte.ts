@@ -1,11 +1,6 @@
-// Signs this browser in and out, and knows what the person's role allows.
+// Signs this browser in and out.
 import { api, body, Problem, sessionKey } from "./client";
-import type { paths } from "./schema";
 import type { Whoami } from "./types";
-
-export type Operation = `${"get" | "post" | "delete"} ${keyof paths}`;
-
-const roles = ["viewer", "developer", "admin"];
 
 class Session {
   person = $state.raw<Whoami>();
@@ -56,13 +51,6 @@ class Session {
   forget() {
     sessionKey.clear();
     this.state = "signed-out";
-  }
-
-  /** Who may call the operation, or nothing if this person may. */
-  whoMay(operation: Operation): string | undefined {
-    const needed = OPERATION_ROLES[operation];
-    if (!needed || roles.indexOf(this.person?.role ?? "") >= roles.indexOf(needed)) return undefined;
-    return needed === "admin" ? "an admin" : "a developer or an admin";
   }
 }
 

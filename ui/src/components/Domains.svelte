@@ -25,7 +25,7 @@
 {#if domains.data?.items.length}
   <Card title="Domains">
     <Table label="Domains" columns={["Domain", "Leads to", "Certificate", "Gateways", "Actions"]}>
-      {#each domains.data.items as { domain, leads_to, certificate, gateways, problem }}
+      {#each domains.data.items as { domain, service, leads_to, certificate, gateways, problem }}
         <tr>
           <th scope="row">{domain}</th>
           <td>
@@ -36,7 +36,7 @@
             {#if certificate}<Status state={certificate.state} />{:else}<span class="muted">Not ordered</span>{/if}
           </td>
           <td>{gateways.join(", ") || "None"}</td>
-          <td class="actions"><ActionButton action={removeDomain(domain)} small /></td>
+          <td class="actions"><ActionButton action={removeDomain(domain, service)} small /></td>
         </tr>
       {/each}
     </Table>

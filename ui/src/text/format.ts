@@ -48,7 +48,8 @@ export const words = (code: string) => capitalize(code.replaceAll("-", " "));
 export const shortHash = (hash: string) => hash.replace("sha256:", "").slice(0, 8);
 export const shortRef = (ref: string) => ref.replace(/^refs\/(heads|tags)\//, "");
 /** The person in a principal such as `developer:ada`. All of the cluster's machines count as Groundswell. */
-export const who = (principal: string) => principal.match(/^(?:admin|developer|viewer):(.*)/)?.[1] ?? "Groundswell";
+export const who = (principal: string) =>
+  principal.match(/^(?:admin|developer|viewer|member|service):(.*)/)?.[1] ?? "Groundswell";
 export const pipelineOf = (release: string) => release.split("@")[0];
 export const numberOf = (release: string) => Number(release.split("@")[1]);
 

@@ -142,35 +142,12 @@ async fn check_named(
     named: &Named,
 ) -> Result<Resource, Problem> {
     let resource = named.resource(app).await?;
-    match app.read_here(|view| check(view, rights, permission, &resource)) {
+    match app.read_here(|view| Ok(rights.check_somewhere(view, permission, &resource)?)) {
         Ok(()) => Ok(resource),
         // The refusal names the pipeline, which the caller must not learn.
         Err(problem) if problem.status == StatusCode::NOT_FOUND.as_u16() => Err(named.not_found()),
         Err(problem) => Err(problem),
     }
-}
-
-/// A request about a deployment may leave its environment out. It then passes if it is allowed in
-/// any environment, and its handler or its command checks the one that is chosen.
-fn check(
-    view: &View,
-    rights: &Rights,
-    permission: Permission,
-    resource: &Resource,
-) -> Result<(), Problem> {
-    use Permission::{ReadOutput, Restart, RollBack, RunCommand, SetFlag};
-
-    if let Resource::Pipeline(pipeline) = resource
-        && matches!(permission, ReadOutput | Restart | RollBack | RunCommand | SetFlag)
-    {
-        let limits = rights.grants().iter().filter_map(|grant| grant.environments.as_ref());
-        for environment in limits.flatten() {
-            if rights.allows(view, permission, &Resource::deployment(environment, pipeline))? {
-                return Ok(());
-            }
-        }
-    }
-    Ok(rights.check(view, permission, resource)?)
 }
 
 /// Cuts the connection of a stream or a transfer when its caller loses the permission.
@@ -182,7 +159,9 @@ async fn watch(
     peer: Arc<Peer>,
 ) {
     let mut events = app.node.last_event();
-    let recheck = |view: &View| check(view, &Rights::load(view, &caller)?, permission, &resource);
+    let recheck = |view: &View| -> Result<(), Problem> {
+        Ok(Rights::load(view, &caller)?.check_somewhere(view, permission, &resource)?)
+    };
     loop {
         tokio::time::sleep(RECHECK_EVERY).await;
         if app.read_here(recheck).is_err() {

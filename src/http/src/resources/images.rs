@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     app::App,
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -48,14 +48,21 @@ fn requested_architecture(query: &ImageQuery) -> &str {
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<Listing>,
 ) -> Result<Json<Page<ImageView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Digest> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|digest| key(digest.hex().as_str())));
-        let (images, last) = page::collect::<_, StoredImage>(view, scan, limit, |_| true)?;
-        let items = images.into_iter().map(ImageView::from).collect();
+        let sees = |name: String| rights.sees(view, &Subject::Image(name));
+        let is_visible = |one: &StoredImage| sees(one.image.digest.to_string());
+        let (images, last) = page::collect_visible(view, scan, limit, is_visible)?;
+
+        let mut items = Vec::new();
+        for image in images {
+            items.push(ImageView::from(rights.with_visible_names(view, image)?));
+        }
         Ok(Json(Page {
             items,
             next: last.map(|last| last.image.digest.to_string()),

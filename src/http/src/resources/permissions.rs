@@ -26,7 +26,7 @@ pub async fn get(
         let mut shown = PermissionsView::default();
         for permission in Permission::ALL.iter().filter(|one| **one != Permission::Report) {
             let name = permission.name().to_owned();
-            match rights.check(view, *permission, &resource) {
+            match rights.check_somewhere(view, *permission, &resource) {
                 Ok(()) => shown.allowed.push(name),
                 Err(refusal) => {
                     shown.refused.insert(name, Problem::from(refusal).detail.clone());

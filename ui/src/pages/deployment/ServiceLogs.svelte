@@ -1,7 +1,7 @@
 <!-- Follows what a deployment's services print, on all targets or on the one that the address names. -->
 <script lang="ts">
   import { Lock, X } from "lucide";
-  import { session } from "../../api/session.svelte";
+  import { decision } from "../../api/permissions.svelte";
   import Card from "../../components/Card.svelte";
   import Empty from "../../components/Empty.svelte";
   import Icon from "../../components/Icon.svelte";
@@ -12,9 +12,10 @@
 
   let { pipeline, environment }: { pipeline: string; environment: string } = $props();
 
-  const whoMay = $derived(session.whoMay("get /v1/pipelines/{name}/logs"));
+  const answer = $derived(decision({ permission: "read-output", pipeline, environment }));
+  const allowed = $derived(answer?.allowed);
   const target = $derived(isName(router.param("target")) ? router.param("target") : "");
-  const log = $derived(whoMay ? undefined : serviceLog(pipeline, environment, target));
+  const log = $derived(allowed ? serviceLog(pipeline, environment, target) : undefined);
 
   $effect(() => log?.follow());
 </script>
@@ -30,9 +31,9 @@
         {/if}
       {/snippet}
     </LogViewer>
-  {:else}
+  {:else if answer}
     <Card title="Service logs">
-      <Empty icon={Lock} title="You may not see this" text="Only {whoMay} may read what services print." />
+      <Empty icon={Lock} title="You may not see this" text={answer.refusal} />
     </Card>
   {/if}
 </div>

@@ -1,12 +1,11 @@
 <!-- Lists the names, versions and scopes of secrets. A value is shown only on an audited request. -->
 <script lang="ts">
-  import { KeyRound, Lock } from "lucide";
+  import { KeyRound } from "lucide";
   import ActionButton from "../../actions/ActionButton.svelte";
   import { reveal } from "../../actions/administration";
   import { api } from "../../api/client";
   import { Paging } from "../../api/paging.svelte";
   import { about, query } from "../../api/query.svelte";
-  import { session } from "../../api/session.svelte";
   import Command from "../../components/Command.svelte";
   import Empty from "../../components/Empty.svelte";
   import Loaded from "../../components/Loaded.svelte";
@@ -19,67 +18,59 @@
 
   const example = "swell secret set database-url --pipeline hello --services";
   const uses = ["builds", "services", "webhooks"] as const;
-  const whoMay = $derived(session.whoMay("get /v1/secrets"));
   const paging = new Paging();
-  const secrets = query(
-    () => (whoMay ? undefined : api.GET("/v1/secrets", { params: { query: { limit: 25, cursor: paging.cursor } } })),
-    {
-      on: about("secret/"),
-    },
-  );
+  const secrets = query(() => api.GET("/v1/secrets", { params: { query: { limit: 25, cursor: paging.cursor } } }), {
+    on: about("secret/"),
+  });
   let opened = $state<string>();
 </script>
 
 <Page title="Secrets">
   {#snippet subtitle()}Values stay hidden. The audit log records everyone who reveals one.{/snippet}
   <section class="surface" aria-label="Secrets">
-    {#if whoMay}
-      <Empty icon={Lock} title="You may not see this" text="Only {whoMay} may list secrets." />
-    {:else}
-      <Loaded query={secrets}>
-        {#snippet children({ items, next })}
-          {#if items.length > 0}
-            <Table label="Secrets" columns={["Name", "Environment", "Pipelines", "Used for", "Version", "Last set", "Actions"]}>
-              {#each items as { name, entries } (name)}
-                {#each entries as { environment, scope, versions: [current] } (environment)}
-                  <tr>
-                    <th scope="row" class="mono">{name}</th>
-                    <td class={{ muted: !environment }}>{environment ?? "Any"}</td>
-                    <td><span class="clamp">{scope.pipelines?.join(", ") || "None"}</span></td>
-                    <td>
-                      <span class="row wrap">
-                        {#each uses.filter((use) => scope[use]) as use (use)}<span class="tag">{use}</span>{/each}
-                        {#each scope.hosts ?? [] as host}<span class="tag">login at {host}</span>{/each}
-                        {#each scope.branches ?? [] as branch}<span class="tag">branch {branch}</span>{/each}
-                      </span>
-                    </td>
-                    <td class="nowrap">
-                      {#if current}
-                        <button class="link" aria-label="v{current.number}: versions of {name}" onclick={() => (opened = name)}>
-                          v{current.number}
-                        </button>
-                      {/if}
-                    </td>
-                    <td class="muted nowrap">
-                      {#if current}<Time at={current.created_at} /> by {who(current.by)}{/if}
-                    </td>
-                    <td class="end"><ActionButton action={reveal(name, environment)} small /></td>
-                  </tr>
-                {/each}
+    <Loaded query={secrets}>
+      {#snippet children({ items, next })}
+        {#if items.length > 0}
+          <Table label="Secrets" columns={["Name", "Environment", "Pipelines", "Used for", "Version", "Last set", "Actions"]}>
+            {#each items as { name, entries } (name)}
+              {#each entries as { environment, scope, versions: [current] } (environment)}
+                <tr>
+                  <th scope="row" class="mono">{name}</th>
+                  <td class={{ muted: !environment }}>{environment ?? "Any"}</td>
+                  <td><span class="clamp">{scope.pipelines?.join(", ") || "None"}</span></td>
+                  <td>
+                    <span class="row wrap">
+                      {#each uses.filter((use) => scope[use]) as use (use)}<span class="tag">{use}</span>{/each}
+                      {#each scope.hosts ?? [] as host}<span class="tag">login at {host}</span>{/each}
+                      {#each scope.branches ?? [] as branch}<span class="tag">branch {branch}</span>{/each}
+                    </span>
+                  </td>
+                  <td class="nowrap">
+                    {#if current}
+                      <button class="link" aria-label="v{current.number}: versions of {name}" onclick={() => (opened = name)}>
+                        v{current.number}
+                      </button>
+                    {/if}
+                  </td>
+                  <td class="muted nowrap">
+                    {#if current}<Time at={current.created_at} /> by {who(current.by)}{/if}
+                  </td>
+                  <td class="end"><ActionButton action={reveal(name, environment)} small /></td>
+                </tr>
               {/each}
-            </Table>
-          {:else}
-            <Empty
-              icon={KeyRound}
-              title="No secrets yet"
-              text="This reads a value from standard input, and lets the services of one pipeline use it."
-              command={example}
-            />
-          {/if}
-          <Pager {paging} {next} />
-        {/snippet}
-      </Loaded>
-    {/if}
+            {/each}
+          </Table>
+        {:else}
+          <Empty
+            icon={KeyRound}
+            title="No secrets yet"
+            text="This reads a value from standard input, and lets the services of one pipeline use it."
+            command={example}
+          />
+        {/if}
+        <Pager {paging} {next} />
+      {/snippet}
+    </Loaded>
   </section>
   {#if secrets.data?.items.length}
     <div class="stack tight">

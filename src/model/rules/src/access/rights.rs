@@ -84,6 +84,29 @@ impl Rights {
         Err(Rejection::Forbidden(Box::new(forbidden)).into())
     }
 
+    /// Like [`Rights::check`], for a request that may choose its environment later. On a pipeline,
+    /// it passes if the action is allowed in any environment. The chosen one must be checked too.
+    pub fn check_somewhere<T: ReadTables>(
+        &self,
+        tables: &T,
+        permission: Permission,
+        resource: &Resource,
+    ) -> Result<(), RuleError> {
+        use Permission::{Deploy, ReadOutput, Restart, RollBack, RunCommand, SetFlag};
+
+        if let Resource::Pipeline(pipeline) = resource
+            && matches!(permission, Deploy | ReadOutput | Restart | RollBack | RunCommand | SetFlag)
+        {
+            let limits = self.grants().iter().filter_map(|grant| grant.environments.as_ref());
+            for environment in limits.flatten() {
+                if self.allows(tables, permission, &Resource::deployment(environment, pipeline))? {
+                    return Ok(());
+                }
+            }
+        }
+        self.check(tables, permission, resource)
+    }
+
     /// All permissions that the principal has on `resource`.
     pub fn allowed<T: ReadTables>(
         &self,

@@ -7,6 +7,7 @@ use swell_records::{
     build::Build,
     domain::Domain,
     event::{Event, EventKind},
+    image::StoredImage,
     release::{Artifact, Release},
     rollout::RolloutHead,
     tables::{ReadTables, Scan, TablesError, key},
@@ -156,6 +157,20 @@ impl Rights {
             }
         }
         Ok(None)
+    }
+
+    /// The image without the names that other teams have given it.
+    pub fn with_visible_names<T: ReadTables>(
+        &self,
+        tables: &T,
+        mut image: StoredImage,
+    ) -> Result<StoredImage, TablesError> {
+        for name in std::mem::take(&mut image.names) {
+            if self.sees(tables, &Subject::Image(name.to_string()))? {
+                image.names.insert(name);
+            }
+        }
+        Ok(image)
     }
 
     /// The pipelines that a list covers, by name: the `wanted` one unless it is hidden, or else all
