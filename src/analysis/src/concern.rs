@@ -3,7 +3,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{statistics::Rate, totals::Figures};
+use crate::{
+    ending::Ending,
+    route::Route,
+    route_report::Examples,
+    statistics::Rate,
+    totals::{Figures, Totals},
+};
+
+/// The most endings that a concern lists.
+const ENDINGS_MAX: usize = 4;
+
+/// From this many requests on, it means something if all of them are affected.
+const TOTAL_REQUESTS_MIN: u64 = 3;
 
 /// The way in which a release is worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,6 +57,33 @@ impl Count {
         Self { affected: affected.min(requests), requests }
     }
 
+    pub(crate) fn failed(totals: &Totals) -> Self {
+        Self::new(totals.errors, totals.requests)
+    }
+
+    pub(crate) fn slow(totals: &Totals, slow_us: f64) -> Self {
+        Self::new(totals.latencies.count_above(slow_us), totals.latencies.count())
+    }
+
+    /// These endings among the requests that did not fail. With failed requests included, the fix
+    /// for an outage would seem to add redirects.
+    pub(crate) fn answered_with(endings: &[(Ending, u64)], totals: &Totals) -> Self {
+        let affected = endings.iter().map(|(_, count)| *count).fold(0, u64::saturating_add);
+        Self::new(affected.min(totals.unusual), totals.requests.saturating_sub(totals.errors))
+    }
+
+    /// Whether there were several requests, and all were affected.
+    pub(crate) fn is_total(self) -> bool {
+        self.requests >= TOTAL_REQUESTS_MIN && self.affected == self.requests
+    }
+
+    pub(crate) fn minus(self, part: Self) -> Self {
+        Self::new(
+            self.affected.saturating_sub(part.affected),
+            self.requests.saturating_sub(part.requests),
+        )
+    }
+
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             affected: self.affected.saturating_add(other.affected),
@@ -70,8 +109,53 @@ pub struct Concern {
     pub route: Option<String>,
     pub new: Count,
     pub old: Count,
+    /// How the affected requests of this bake ended, the most frequent ending first.
+    pub endings: Vec<(Ending, u64)>,
     /// The ids of a few affected requests, as in the gateways' access logs.
     pub request_ids: Vec<String>,
+}
+
+impl Concern {
+    /// A concern about all requests, without examples.
+    pub fn new(symptom: Symptom, severity: Severity, new: Count, old: Count) -> Self {
+        Self {
+            symptom,
+            severity,
+            route: None,
+            new,
+            old,
+            endings: Vec::new(),
+            request_ids: Vec::new(),
+        }
+    }
+
+    pub(crate) fn on(self, route: &Route) -> Self {
+        Self { route: Some(route.to_string()), ..self }
+    }
+
+    pub(crate) fn with_examples(self, examples: &Examples) -> Self {
+        let request_ids = examples.request_ids().map(str::to_owned).collect();
+        Self { request_ids, ..self.with_endings(&examples.endings()) }
+    }
+
+    pub(crate) fn with_endings(self, endings: &[(Ending, u64)]) -> Self {
+        Self { endings: endings.iter().take(ENDINGS_MAX).copied().collect(), ..self }
+    }
+
+    /// Whether `ending` is at least a quarter as frequent as the most frequent one. The usual few
+    /// 404s beside a login wall are not.
+    pub(crate) fn is_mainly(&self, ending: Ending) -> bool {
+        let most = self.endings.first().map_or(0, |(_, count)| *count);
+        self.endings
+            .iter()
+            .any(|(listed, count)| *listed == ending && count.saturating_mul(4) >= most)
+    }
+
+    /// Whether `other` may be the same fault. A fault on one route also shows in the totals.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        self.symptom == other.symptom
+            && (self.route.is_none() || other.route.is_none() || self.route == other.route)
+    }
 }
 
 /// The requests of both releases on one route.
@@ -90,4 +174,16 @@ pub struct Details {
     pub concerns: Vec<Concern>,
     /// The routes with a concern, and then the busiest ones.
     pub routes: Vec<RouteFigures>,
+}
+
+impl Details {
+    /// The severity of the most severe concern.
+    pub fn severity(&self) -> Option<Severity> {
+        self.concerns.first().map(|concern| concern.severity)
+    }
+
+    /// Whether a concern is about this route.
+    pub fn has_concern_on(&self, route: &str) -> bool {
+        self.concerns.iter().any(|concern| concern.route.as_deref() == Some(route))
+    }
 }

@@ -1,21 +1,24 @@
 //! Turns a report into a finding. The judge keeps no state, and the rollout decides what to do with
 //! the finding.
 
+use std::cmp::Reverse;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    concern::Symptom,
+    carried::Carried,
+    concern::{Concern, Details, RouteFigures, Severity, Symptom},
     limits::{REQUESTS_MIN, Rules},
-    plain,
     report::Report,
-    sequential::{self, ERRORS_BUDGET, LATENCY_BUDGET},
-    split::Weight,
-    totals::{Figures, Totals},
-    wide,
+    sequential,
+    signal::{Case, Context, Notes},
+    signals::SIGNALS,
+    totals::Figures,
 };
 
-/// The e-value at which a sequential test has enough evidence that it is worth waiting for more.
-const LEANING: f64 = 3.0;
+/// The most concerns and routes that a verdict stores.
+const CONCERNS_MAX: usize = 8;
+const ROUTES_SHOWN_MAX: usize = 12;
 
 /// The judge's opinion of the new release. The most severe finding that applies is returned. More
 /// severe findings sort first.
@@ -23,8 +26,7 @@ const LEANING: f64 = 3.0;
 pub enum Finding {
     /// The release is worse. It is safe to act on this at any time.
     Worse(Symptom),
-    /// The plain rule finds the release worse. Act on this only at the end of a bake. Before that,
-    /// this finding comes and goes by chance.
+    /// A person should decide. The [`Severity`] of the first concern says when to pause.
     Suspect(Symptom),
     /// One side has fewer than [`REQUESTS_MIN`] requests.
     TooFewRequests,
@@ -47,70 +49,88 @@ pub struct Assessment {
     pub evidence: u32,
 }
 
-/// The state of one sequential test: its evidence and its threshold, both as logarithms.
-struct Test {
-    symptom: Symptom,
-    evidence: f64,
-    needed: f64,
+/// Everything that the judge says about one report.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Judgment {
+    pub assessment: Assessment,
+    pub details: Details,
+    /// The counts for the [`Context`] of the next bake.
+    pub carried: Carried,
 }
 
-/// Judges the merged report of all gateways. Meant to be called every second.
+/// The assessment of a report by itself, without earlier bakes.
 pub fn judge(report: &Report, rules: &Rules) -> Assessment {
-    let old = report.old(rules.shares);
-    let tests = sequential_tests(report, rules);
-    let finding = if let Some(symptom) = worse(report, rules, &tests) {
-        Finding::Worse(symptom)
-    } else if let Some(symptom) = suspect(report, rules, &old) {
-        Finding::Suspect(symptom)
-    } else if report.new.requests.min(old.requests) < REQUESTS_MIN {
-        Finding::TooFewRequests
-    } else if tests.iter().any(|test| test.evidence >= libm::log(LEANING)) {
-        Finding::Leaning
-    } else {
-        Finding::Fine
-    };
+    examine(report, rules, &Context::default()).assessment
+}
 
-    let failed_users = sequential::failed_users(report, rules.shares);
-    let progress = tests.iter().map(|test| test.evidence / test.needed).fold(0.0, f64::max);
-    Assessment {
-        finding,
-        new: report.new.figures(),
-        old: old.figures(),
+/// Runs all signals on the merged report of all gateways. Meant to be called every second.
+pub fn examine(report: &Report, rules: &Rules, context: &Context) -> Judgment {
+    let case = Case::new(report, rules, context);
+    let mut notes = Notes::default();
+    let found = SIGNALS.iter().flat_map(|signal| notes.run(*signal, &case)).collect();
+    let details = with_routes(&case.report, ranked(found, context));
+
+    let failed_users = sequential::failed_users(&case.report.marks, rules.shares);
+    let assessment = Assessment {
+        finding: finding(&case, details.concerns.first(), &notes),
+        new: case.report.new.figures(),
+        old: case.old.figures(),
         has_control: rules.shares.has_control(),
         failed_users: (failed_users.new, failed_users.control),
-        evidence: (progress.min(2.0) * 1000.0) as u32,
-    }
+        evidence: (notes.progress.min(2.0) * 1000.0) as u32,
+    };
+    Judgment { assessment, details, carried: notes.carried }
 }
 
-fn sequential_tests(report: &Report, rules: &Rules) -> Vec<Test> {
-    let Rules { shares, limits, .. } = *rules;
-    if !rules.sequential || !shares.has_control() || shares.weight == Weight::ZERO {
-        return Vec::new();
+/// Sorts concerns by severity, and lists each fault once. An accepted one only warns.
+fn ranked(mut found: Vec<Concern>, context: &Context) -> Vec<Concern> {
+    for concern in &mut found {
+        // Unusual answers are accepted by their ending, and their signals have left those out.
+        if concern.severity != Severity::RollBack
+            && concern.symptom != Symptom::Unusual
+            && context.accepted.iter().any(|accepted| accepted.covers(concern))
+        {
+            concern.severity = Severity::Warn;
+        }
     }
-    let test =
-        |symptom, evidence, share| Test { symptom, evidence, needed: rules.evidence_needed(share) };
-    vec![
-        test(Symptom::Errors, sequential::errors(report, shares, limits), ERRORS_BUDGET),
-        test(Symptom::Latency, sequential::typical_latency(report, limits), LATENCY_BUDGET),
-        test(Symptom::Latency, sequential::tail_latency(report, shares), LATENCY_BUDGET),
-    ]
+    found.sort_by_key(|concern| concern.severity);
+
+    let mut concerns: Vec<Concern> = Vec::new();
+    for concern in found {
+        if concerns.len() < CONCERNS_MAX && !concerns.iter().any(|listed| listed.covers(&concern)) {
+            concerns.push(concern);
+        }
+    }
+    concerns
 }
 
-fn worse(report: &Report, rules: &Rules, tests: &[Test]) -> Option<Symptom> {
-    if rules.shares.has_control() {
-        tests.iter().find(|test| test.evidence >= test.needed).map(|test| test.symptom)
-    } else if wide::has_more_errors(report, rules.limits) {
-        Some(Symptom::Errors)
-    } else {
-        wide::is_slower(report, rules.limits).then_some(Symptom::Latency)
+fn with_routes(report: &Report, concerns: Vec<Concern>) -> Details {
+    let mut details = Details { concerns, routes: Vec::new() };
+    let mut routes: Vec<_> = report.routes().collect();
+    routes.sort_by_key(|(name, route)| {
+        let requests = route.new.requests.saturating_add(route.old.requests);
+        Reverse((details.has_concern_on(name.as_str()), route.new.errors > 0, requests))
+    });
+
+    for (name, route) in routes.into_iter().take(ROUTES_SHOWN_MAX) {
+        details.routes.push(RouteFigures {
+            route: name.to_string(),
+            new: route.new.figures(),
+            old: route.old.figures(),
+        });
     }
+    details
 }
 
-fn suspect(report: &Report, rules: &Rules, old: &Totals) -> Option<Symptom> {
-    if plain::has_more_errors(report, old, rules) {
-        Some(Symptom::Errors)
-    } else {
-        plain::is_slower(report, old, rules.limits).then_some(Symptom::Latency)
+fn finding(case: &Case<'_>, first: Option<&Concern>, notes: &Notes) -> Finding {
+    match first {
+        Some(concern) if concern.severity == Severity::RollBack => Finding::Worse(concern.symptom),
+        Some(concern) if concern.severity != Severity::Warn => Finding::Suspect(concern.symptom),
+        _ if case.report.new.requests.min(case.old.requests) < REQUESTS_MIN => {
+            Finding::TooFewRequests
+        }
+        _ if notes.is_leaning => Finding::Leaning,
+        _ => Finding::Fine,
     }
 }
 

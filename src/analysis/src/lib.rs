@@ -2,7 +2,7 @@
 //! clock, no randomness.
 //!
 //! A gateway asks [`Shares::arm`] which release serves a user, and gives each outcome to a
-//! [`Recorder`]. The leader merges the [`Report`]s of all gateways and calls [`judge()`] every
+//! [`Recorder`]. The leader merges the [`Report`]s of all gateways and calls [`examine`] every
 //! second.
 //!
 //! - `split`: weights, users and arms
@@ -10,13 +10,16 @@
 //! - `observation`, `ending`, `route`, `source`: one exchange, its class, its route and its sender
 //! - `profile`: what a release usually serves, how fast, and to whom
 //! - `recorder`, `report`, `route_report`, `bounded`: what a gateway measures during a bake
-//! - `judge`, `limits`: the finding, from the tests in `sequential`, `plain` and `wide`, which
-//!   share `statistics`
+//! - `judge`, `limits`, `concern`, `carried`: the judgment, and what a verdict stores of it
+//! - `signal`, `signals`: the ways to compare two releases, behind one interface
+//! - `sequential`, `plain`, `wide`, `statistics`: the tests that signals share
+//! - `contrast`: which of two releases fails more, in either direction
 //! - `fuse`, `failing`: simple rules that need no judge
 //! - `detectable`: how small a regression the judge can detect with a given amount of traffic
 //! - `kayenta`: comparing two series of a metric
 
 mod bounded;
+mod carried;
 mod concern;
 mod contrast;
 mod detectable;
@@ -36,19 +39,22 @@ mod report;
 mod route;
 mod route_report;
 mod sequential;
+mod signal;
+mod signals;
 mod source;
 mod split;
 mod statistics;
 mod totals;
 mod wide;
 
+pub use carried::Carried;
 pub use concern::{Concern, Count, Details, RouteFigures, Severity, Symptom};
 pub use contrast::{Contrast, contrast};
 pub use detectable::detectable_error_rate;
 pub use ending::{Class, Ending};
 pub use failing::is_failing;
 pub use fuse::Fuse;
-pub use judge::{Assessment, Finding, judge};
+pub use judge::{Assessment, Finding, Judgment, examine, judge};
 pub use limits::{Limits, REQUESTS_MIN, Rules};
 pub use observation::{Familiarity, Observation};
 pub use profile::{HANG_US_MIN, Profile};
@@ -57,6 +63,7 @@ pub use recorder::Recorder;
 pub use report::Report;
 pub use route::Route;
 pub use route_report::{Examples, ROUTES_MAX, RouteReport};
+pub use signal::Context;
 pub use source::Source;
 pub use split::{Arm, Shares, User, Weight};
 pub use totals::{Figures, Outcome, Totals};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::split::Shares;
+use crate::split::{Shares, Weight};
 
 /// With fewer requests than this on either side, a release counts as not judged.
 pub const REQUESTS_MIN: u64 = 50;
@@ -73,6 +73,11 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// Whether the sequential tests are wanted, and have two groups to compare.
+    pub(crate) fn has_sequential_tests(&self) -> bool {
+        self.sequential && self.shares.has_control() && self.shares.weight > Weight::ZERO
+    }
+
     /// The evidence threshold, log(1/α), for a test that gets `share` of this report's budget of
     /// false alarms.
     pub(crate) fn evidence_needed(&self, share: f64) -> f64 {

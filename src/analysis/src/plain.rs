@@ -4,13 +4,15 @@
 use crate::{
     limits::{Limits, REQUESTS_MIN, Rules},
     report::{Report, Second},
+    route_report::RouteReport,
+    sequential::{Marks, marks_of, users_in_bursts},
     split::{Shares, Side},
-    statistics::{Rate, bursts},
+    statistics::{Rate, bursts, occasions},
     totals::Totals,
 };
 
 /// Minimum number of failed or slow requests for the rule to fire.
-const EVENTS_MIN: f64 = 5.0;
+pub(crate) const EVENTS_MIN: f64 = 5.0;
 
 /// Standard deviations by which a difference must exceed chance.
 const DEVIATIONS_MIN: f64 = 3.0;
@@ -29,10 +31,30 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
     // Test without the discounts first. Computing them takes far longer, and a good release rarely
     // needs them.
     holds(0)
-        && holds(
-            in_bursts(report, |second| second.errors)
-                .saturating_add(of_unlucky_user(report, rules.shares)),
-        )
+        && holds(in_bursts(report, |second| second.errors).saturating_add(of_unlucky_user(
+            report,
+            &report.marks,
+            rules.shares,
+        )))
+}
+
+/// The new release's errors that neither a burst nor one unlucky user explains. Each burst counts
+/// as one error, so that rare requests still add up.
+pub(crate) fn lasting_errors(report: &Report, shares: Shares) -> u64 {
+    let seconds = report.each_second(|second| second.errors).filter(|(_, errors)| *errors > 0);
+    let outside_bursts =
+        report.new.errors.saturating_sub(in_bursts(report, |second| second.errors));
+    let errors = outside_bursts.max(occasions(seconds.map(|(second, _)| second)));
+    errors.min(report.new.errors).saturating_sub(of_unlucky_user(report, &report.marks, shares))
+}
+
+/// Like [`lasting_errors`], for one route.
+pub(crate) fn lasting_route_errors(report: &Report, route: &RouteReport, shares: Shares) -> u64 {
+    let in_bursts = users_in_bursts(&route.marks, shares, Side::New);
+    let outside_bursts = route.new.errors.saturating_sub(in_bursts.into());
+    let seconds = marks_of(&route.marks, shares, Side::New).map(|mark| mark.first);
+    let errors = outside_bursts.max(occasions(seconds));
+    errors.saturating_sub(of_unlucky_user(report, &route.marks, shares))
 }
 
 /// Whether the new release's median or 99th percentile is above the limit, even after discounting
@@ -72,15 +94,13 @@ fn in_bursts(report: &Report, count: fn(Second) -> u64) -> u64 {
 ///
 /// A busy client that fails with every release has to land in one arm or the other. Its errors are
 /// discounted only up to the number that the baseline's error rate predicts.
-fn of_unlucky_user(report: &Report, shares: Shares) -> u64 {
+fn of_unlucky_user<const MAX: usize>(report: &Report, marks: &Marks<MAX>, shares: Shares) -> u64 {
     if !shares.has_control() {
         return 0;
     }
     let mut worst = 0;
     let mut next = 0;
-    for (_, failures) in
-        report.marks.iter().filter(|(user, _)| shares.side(*user) == Some(Side::New))
-    {
+    for failures in marks_of(marks, shares, Side::New) {
         (worst, next) = (failures.count.max(worst), failures.count.min(worst).max(next));
     }
 

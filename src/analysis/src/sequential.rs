@@ -12,18 +12,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use libm::{exp, log, sqrt};
 
 use crate::{
-    bounded::Merge,
-    limits::Limits,
-    report::{Report, Typical},
-    split::{Shares, Side},
+    bounded::{Bounded, Merge},
+    limits::{Limits, Rules},
+    report::{Failures, Report, Typical},
+    split::{Shares, Side, User},
     statistics::{BURST_SECONDS, bursts, share_of_greater_pairs},
 };
 
 /// The error test's share of the budget of false alarms.
-pub(crate) const ERRORS_BUDGET: f64 = 0.5;
+pub(crate) const ERRORS_BUDGET: f64 = 0.35;
 
-/// Each latency test's share of the budget of false alarms.
-pub(crate) const LATENCY_BUDGET: f64 = 0.25;
+/// The users who had a failure, on one route or on any.
+pub(crate) type Marks<const MAX: usize> = Bounded<User, Failures, MAX>;
 
 /// The alternative hypotheses of a bet, as multiples of the smallest ratio that it must detect.
 const ALTERNATIVES: [f64; 4] = [1.0, 2.0, 8.0, 128.0];
@@ -87,39 +87,68 @@ impl Tally {
 }
 
 /// Users who had a failure in this round.
-pub(crate) fn failed_users(report: &Report, shares: Shares) -> Tally {
+pub(crate) fn failed_users<const MAX: usize>(marks: &Marks<MAX>, shares: Shares) -> Tally {
     let mut users = Tally::default();
-    for (user, _) in report.marks.iter() {
+    for (user, _) in marks.iter() {
         users.count(shares.side(user));
     }
     users
 }
 
 /// Evidence that more users of the new release have failures.
-///
-/// A single restart fails many users at once, so bursts are not counted. A user who fails again
-/// later does count. The number of counted users is capped at the arm's number of errors outside
-/// bursts.
-pub(crate) fn errors(report: &Report, shares: Shares, limits: Limits) -> f64 {
-    let bet = Bet::on_errors(shares, limits);
-    let mut users = failed_users(report, shares);
+pub(crate) fn errors<const MAX: usize>(report: &Report, marks: &Marks<MAX>, rules: &Rules) -> f64 {
+    let bet = Bet::on_errors(rules.shares, rules.limits);
+    let users = failed_users(marks, rules.shares);
     // Return early if possible. Removing bursts is slow, and can only lower the evidence.
     if bet.evidence(users) <= 0.0 {
         return bet.evidence(users);
     }
+    bet.evidence(Tally { new: lasting_users(report, marks, rules.shares), ..users })
+}
 
-    let mut by_second = BTreeMap::<u32, u64>::new();
-    for (user, mark) in report.marks.iter() {
-        if mark.span < BURST_SECONDS && shares.side(user) == Some(Side::New) {
-            *by_second.entry(mark.first).or_default() += 1;
-        }
-    }
+/// Evidence that more users of the old release have failures.
+pub(crate) fn errors_of_control(report: &Report, rules: &Rules) -> f64 {
+    let bet = Bet::on_errors(rules.shares, rules.limits);
+    let users = failed_users(&report.marks, rules.shares);
+    let lasting = users.control - users_in_bursts(&report.marks, rules.shares, Side::Control);
+    Bet { chance: 1.0 - bet.chance, ..bet }.evidence(Tally { new: lasting, control: users.new })
+}
 
-    users.new -= bursts(by_second.into_iter()) as u32;
+/// The new release's users with a failure.
+///
+/// A single restart fails many users at once, so bursts are not counted. A user who fails again
+/// later does count. The result is capped at the arm's number of errors outside bursts.
+pub(crate) fn lasting_users<const MAX: usize>(
+    report: &Report,
+    marks: &Marks<MAX>,
+    shares: Shares,
+) -> u32 {
+    let users = failed_users(marks, shares).new - users_in_bursts(marks, shares, Side::New);
     let lasting_errors =
         report.new.errors.saturating_sub(bursts(report.each_second(|second| second.errors)));
-    users.new = u64::from(users.new).min(lasting_errors) as u32;
-    bet.evidence(users)
+    u64::from(users).min(lasting_errors) as u32
+}
+
+/// The users of one side who failed only during a burst.
+pub(crate) fn users_in_bursts<const MAX: usize>(
+    marks: &Marks<MAX>,
+    shares: Shares,
+    side: Side,
+) -> u32 {
+    let mut by_second = BTreeMap::<u32, u64>::new();
+    for mark in marks_of(marks, shares, side).filter(|mark| mark.span < BURST_SECONDS) {
+        *by_second.entry(mark.first).or_default() += 1;
+    }
+    bursts(by_second.into_iter()) as u32
+}
+
+/// The failures of each user of one side.
+pub(crate) fn marks_of<const MAX: usize>(
+    marks: &Marks<MAX>,
+    shares: Shares,
+    side: Side,
+) -> impl Iterator<Item = Failures> {
+    marks.iter().filter(move |(user, _)| shares.side(*user) == Some(side)).map(|(_, mark)| mark)
 }
 
 /// Evidence that more users of the new release have very slow requests.

@@ -1,5 +1,7 @@
 //! Formulas that several statistical tests share.
 
+use std::{collections::BTreeSet, f64::consts::PI};
+
 use libm::{log, sqrt};
 
 use crate::{limits::REQUESTS_MIN, totals::Totals};
@@ -44,6 +46,19 @@ pub(crate) fn bursts(counts: impl Iterator<Item = (u32, u64)>) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
+/// The number of these seconds that are too far apart to belong to the same burst.
+pub(crate) fn occasions(seconds: impl Iterator<Item = u32>) -> u64 {
+    let mut count = 0;
+    let mut next = 0;
+    for second in BTreeSet::from_iter(seconds) {
+        if second >= next {
+            count += 1;
+            next = second.saturating_add(BURST_SECONDS);
+        }
+    }
+    count
+}
+
 /// The highest count that is reached in more than `BURST_SECONDS` seconds, so that one burst cannot
 /// explain it.
 fn level(counts: impl Iterator<Item = u64>) -> u64 {
@@ -81,6 +96,51 @@ impl Rate {
         }
     }
 
+    /// Counts each share as one request, and as that part of an event.
+    pub(crate) fn of_shares(shares: impl Iterator<Item = f64>) -> Self {
+        let mut rate = Self::new(0, 0);
+        for share in shares {
+            rate.events += share;
+            rate.requests += 1.0;
+        }
+        rate
+    }
+
+    /// By how many standard deviations this share exceeds the other one plus `gap`.
+    pub(crate) fn deviations_above(self, other: Self, gap: f64) -> f64 {
+        sqrt(2.0 * self.likelihood_above(other, gap))
+    }
+
+    /// Evidence that this share exceeds the other one plus `gap`, as the logarithm of an e-value.
+    ///
+    /// It is the likelihood ratio, less the most that a gambler loses by having to learn both
+    /// shares along the way (the regret of the Krichevsky-Trofimov estimator).
+    pub(crate) fn evidence_above(self, other: Self, gap: f64) -> f64 {
+        let regret = |rate: Self| log(PI * rate.requests + 1.0) / 2.0;
+        self.likelihood_above(other, gap) - regret(self) - regret(other)
+    }
+
+    /// The log likelihood ratio against the best explanation in which the shares differ by `gap`.
+    fn likelihood_above(self, other: Self, gap: f64) -> f64 {
+        if other.requests == 0.0 || self.share() <= other.share() + gap {
+            return 0.0;
+        }
+
+        // The ratio is convex in the other's true share, so a ternary search finds its minimum.
+        let ratio = |share: f64| self.divergence(share + gap) + other.divergence(share);
+        let mut low = other.share();
+        let mut high = self.share() - gap;
+        for _ in 0..30 {
+            let third = (high - low) / 3.0;
+            if ratio(low + third) < ratio(high - third) {
+                high -= third;
+            } else {
+                low += third;
+            }
+        }
+        ratio(low.midpoint(high))
+    }
+
     pub(crate) fn share(self) -> f64 {
         self.events / self.requests.max(1.0)
     }
@@ -98,13 +158,15 @@ impl Rate {
         if self.share() <= expected {
             return 0.0;
         }
+        sqrt(2.0 * self.divergence(expected))
+    }
+
+    /// The log likelihood ratio of the observed share against an expected one.
+    fn divergence(self, expected: f64) -> f64 {
         let term = |count: f64, share: f64| {
             if count > 0.0 { count * log(count / (self.requests * share)) } else { 0.0 }
         };
-        sqrt(
-            2.0 * (term(self.events, expected) + term(self.requests - self.events, 1.0 - expected))
-                .max(0.0),
-        )
+        (term(self.events, expected) + term(self.requests - self.events, 1.0 - expected)).max(0.0)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Drives recorders and the judge with seeded traffic.
 
 use super::*;
-use crate::{Arm, Limits, Outcome, Recorder, Shares, User, detectable_error_rate};
+use crate::{Arm, Limits, Outcome, Recorder, Shares, Totals, User, Weight, detectable_error_rate};
 
 const START_MS: u64 = 1_800_000_000_000;
 const CANARY: Shares = Shares { weight: Weight(50_000), paired: Weight(500_000) };

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use super::{
     ArmView, FindingView,
+    concern::{ConcernView, RouteTrafficView},
     judgment::{Compared, millis},
     percent,
 };
@@ -40,6 +41,14 @@ pub struct RoundView {
     /// The last finding of the judge.
     #[schema(value_type = FindingView)]
     pub finding: Open<FindingView>,
+    /// What the judge holds against the new release, the most severe first.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub concerns: Vec<ConcernView>,
+    /// Up to 12 routes: those with a concern or with failures, and then the busiest ones.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub routes: Vec<RouteTrafficView>,
     /// Up to about 180 readings, oldest first. Readings from before a change of leader are missing.
     pub points: Vec<PointView>,
 }
@@ -85,6 +94,8 @@ impl RoundView {
             region: last.region.clone(),
             verdict: verdict.map(Open::Known),
             finding: Open::Known(last.assessment.finding.into()),
+            concerns: ConcernView::all(last, &compared),
+            routes: RouteTrafficView::all(last, &compared),
             points: points.map(|point| PointView::of(point, &compared, limits)).collect(),
         }
     }

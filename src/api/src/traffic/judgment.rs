@@ -1,7 +1,9 @@
 //! Sentences about how a release was judged, by its users' requests and by the gates of its
 //! pipeline file. The functions are pure and read no state.
 
-use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Symptom};
+use swell_analysis::{
+    Assessment, Concern, Count, Figures, Finding, REQUESTS_MIN, Severity, Symptom,
+};
 use swell_pipeline_file::{Compare, Judge, Thousandths};
 use swell_records::{
     event::{DataKey, Event, EventKind},
@@ -18,6 +20,8 @@ use swell_values::{
 
 /// The evidence of a bake during maintenance.
 pub(crate) const MAINTENANCE: &str = "not judged, because users got the maintenance page";
+
+const SHARED_ERRORS: &str = "the errors of both releases jumped, which can hide a difference";
 
 /// The two releases that a sentence compares.
 #[derive(Debug, Clone)]
@@ -94,30 +98,52 @@ pub fn failed_of(errors: u64, all: u64) -> String {
 
 /// Describes what the judge found in users' requests, with the metrics of both releases.
 pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
-    let Assessment { finding, new, old, has_control, .. } = evidence.assessment;
-    let new_name = &compared.new;
-    let old_name = &compared.old;
-    let when = if has_control { "" } else { " in its last minutes before the switch" };
-    let errors = format!(
-        "{new_name} failed {}, and {old_name} failed {} of {}{}{when}",
-        failed_of(new.errors, new.requests),
-        old.errors,
-        old.requests,
-        share_of(old.errors, old.requests)
-    );
-
-    let times = |figures: Figures| {
-        format!("a median of {} (p99 {})", latency(figures.p50_us), latency(figures.p99_us))
-    };
-    let mut text = match finding {
-        Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => {
-            format!(
-                "{new_name} is slower: it answered in {}, and {old_name} in {}{when}",
-                times(new),
-                times(old)
-            )
+    let finding = evidence.assessment.finding;
+    let concerns = &evidence.details.concerns;
+    let mut text = match (finding, concerns.first()) {
+        (Finding::Worse(_) | Finding::Suspect(_), Some(first)) => {
+            concern(first, evidence, compared) + &examples(first)
         }
-        Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => errors,
+        _ => totals(evidence, compared),
+    };
+
+    if concerns.iter().any(|concern| concern.symptom == Symptom::SharedErrors) {
+        text += &format!("; {SHARED_ERRORS}");
+    }
+    if let Some(region) = &evidence.region {
+        text += &format!(", measured in {region}");
+    }
+    if evidence.is_shadow && matches!(finding, Finding::Worse(_) | Finding::Suspect(_)) {
+        let is_decisive = matches!(finding, Finding::Worse(_))
+            || (matches!(finding, Finding::Suspect(Symptom::Errors | Symptom::Latency))
+                && compared
+                    .settings
+                    .is_some_and(|settings| settings.analysis.judge == Judge::Threshold));
+        let rolls_back =
+            is_decisive && !compared.settings.is_some_and(|settings| settings.irreversible);
+        text += &format!(
+            "; without shadow mode, the rollout would have {}",
+            if rolls_back { "rolled back" } else { "paused" }
+        );
+    }
+    text
+}
+
+/// Describes a bake by its totals. Verdicts of version 0.1.0 have nothing else.
+fn totals(evidence: &TrafficEvidence, compared: &Compared) -> String {
+    let Assessment { finding, new, old, .. } = evidence.assessment;
+    let failed = |figures: Figures| Count::new(figures.errors, figures.requests);
+    let describe = |symptom| {
+        concern(
+            &Concern::new(symptom, Severity::Warn, failed(new), failed(old)),
+            evidence,
+            compared,
+        )
+    };
+    let errors = describe(Symptom::Errors);
+
+    match finding {
+        Finding::Worse(symptom) | Finding::Suspect(symptom) => describe(symptom),
         Finding::Leaning | Finding::Fine if new.p99_us.and(old.p99_us).is_some() => {
             format!(
                 "{errors}; their p99 latencies were {} and {}",
@@ -127,34 +153,94 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
         }
         Finding::Leaning | Finding::Fine => errors,
         Finding::TooFewRequests => {
-            let (count, name) = if new.requests < REQUESTS_MIN {
-                (new.requests, new_name)
+            let reached = if new.requests < REQUESTS_MIN {
+                format!("{} reached {}", requests(new.requests), compared.new)
             } else {
-                (old.requests, old_name)
+                format!("{} reached {}", requests(old.requests), compared.old)
             };
+            let text = format!(
+                "not judged: {reached}, and the judge needs {REQUESTS_MIN} for each release"
+            );
+            if new.errors > 0 { format!("{text}; {errors}") } else { text }
+        }
+    }
+}
+
+/// Describes one concern of `evidence`, with the figures of both releases.
+pub fn concern(concern: &Concern, evidence: &TrafficEvidence, compared: &Compared) -> String {
+    let Compared { new, old, .. } = compared;
+    let has_control = evidence.assessment.has_control;
+    let when = if has_control { "" } else { " in its last minutes before the switch" };
+    let route = concern.route.as_ref().map(|route| format!(" for {route}")).unwrap_or_default();
+    let of_new = failed_of(concern.new.affected, concern.new.requests);
+    let Count { affected, requests } = concern.old;
+    let of_old = format!("{affected} of {requests}{}", share_of(affected, requests));
+
+    match concern.symptom {
+        Symptom::Errors if requests == 0 => format!("{new} failed {of_new}{route}"),
+        Symptom::Errors => format!("{new} failed {of_new}{route}, and {old} failed {of_old}{when}"),
+        Symptom::Latency => {
+            let mut routes = evidence.details.routes.iter();
+            let row = routes.find(|row| Some(&row.route) == concern.route.as_ref());
             format!(
-                "not judged: {} reached {name}, and the judge needs {REQUESTS_MIN} for each release",
-                requests(count)
+                "{new} is slower{route}: it answered in {}, and {old} in {}{when}",
+                times(row.map_or(evidence.assessment.new, |row| row.new)),
+                times(row.map_or(evidence.assessment.old, |row| row.old))
             )
+        }
+        Symptom::Unusual => {
+            format!("{new} gave an unusual answer to {of_new}{route}, and {old} to {of_old}{when}")
+        }
+        Symptom::Assets => format!(
+            "{new} had the file for none of {} requests for assets, and {old} served {}",
+            concern.new.requests,
+            requests.saturating_sub(affected)
+        ),
+        Symptom::SharedErrors => SHARED_ERRORS.to_owned(),
+    }
+}
+
+fn times(figures: Figures) -> String {
+    format!("a median of {} (p99 {})", latency(figures.p50_us), latency(figures.p99_us))
+}
+
+/// The statuses of a concern and one request to look up, as a suffix for its sentence.
+fn examples(concern: &Concern) -> String {
+    let statuses: Vec<String> =
+        concern.endings.iter().map(|(ending, _)| ending.to_string()).collect();
+    if statuses.is_empty() {
+        return String::new();
+    }
+    let request = concern.request_ids.first().map(|id| format!(", as in request {id}"));
+    format!("; status: {}{}", statuses.join(" or "), request.unwrap_or_default())
+}
+
+/// The hint for a verdict on users' requests. `logs` is the command that shows the output.
+fn traffic_hint(traffic: &TrafficEvidence, rollout: &RolloutHead, logs: &str) -> Option<String> {
+    let service = &traffic.service;
+    let accept = format!("if that is intended, accept it with `swell promote {}`", rollout.id);
+    let symptom = match traffic.assessment.finding {
+        Finding::Worse(symptom) | Finding::Suspect(symptom) => symptom,
+        Finding::Leaning | Finding::Fine => traffic.details.concerns.last()?.symptom,
+        Finding::TooFewRequests => {
+            return Some(
+                "send more requests, or raise `bake` or `traffic` in the pipeline file".to_owned(),
+            );
         }
     };
 
-    if let Some(region) = &evidence.region {
-        text += &format!(", measured in {region}");
-    }
-    if evidence.is_shadow && matches!(finding, Finding::Worse(_) | Finding::Suspect(_)) {
-        let is_decisive = matches!(finding, Finding::Worse(_))
-            || compared
-                .settings
-                .is_some_and(|settings| settings.analysis.judge == Judge::Threshold);
-        let rolls_back =
-            is_decisive && !compared.settings.is_some_and(|settings| settings.irreversible);
-        text += &format!(
-            "; without shadow mode, the rollout would have {}",
-            if rolls_back { "rolled back" } else { "paused" }
-        );
-    }
-    text
+    Some(match symptom {
+        Symptom::Errors => format!("look for the errors of service {service} with {logs}"),
+        Symptom::Latency if traffic.details.severity() == Some(Severity::Pause) => {
+            format!("find out what slows the route down; {accept}")
+        }
+        Symptom::Latency => format!(
+            "find out what slows service {service} down; if that is expected, raise `analysis.p99` in the pipeline file"
+        ),
+        Symptom::Unusual => format!("find out why service {service} answers differently; {accept}"),
+        Symptom::Assets => format!("check whether the package lacks its static files; {accept}"),
+        Symptom::SharedErrors => format!("look for a common cause with {logs}"),
+    })
 }
 
 /// Explains why a gateway stopped sending traffic to the new release.
@@ -244,17 +330,7 @@ pub fn query(query: &str, result: &QueryResult, Compared { new, old, .. }: &Comp
 pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
     let logs = format!("`swell logs {} --env {}`", rollout.pipeline, rollout.environment);
     Some(match evidence {
-        Evidence::Traffic(traffic) => match traffic.assessment.finding {
-            Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => {
-                format!("look for the errors of service {} with {logs}", traffic.service)
-            }
-            Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => format!(
-                "find out what slows service {} down; if that is expected, raise `analysis.p99` in the pipeline file",
-                traffic.service
-            ),
-            Finding::TooFewRequests => "send more requests, or raise `bake` or `traffic` in the pipeline file".to_owned(),
-            Finding::Leaning | Finding::Fine => return None,
-        },
+        Evidence::Traffic(traffic) => traffic_hint(traffic, rollout, &logs)?,
         Evidence::Fuse(fuse) => format!("look for the errors of service {} with {logs}", fuse.service),
         Evidence::BothReleasesFail { .. } => format!(
             "look for a common cause with {logs}, such as overload or a database that is down; \
@@ -352,6 +428,8 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
         _ => None,
     });
 
+    let errors = too_few.clone().map(|bake| bake.new.errors).fold(0, u64::saturating_add);
+    let all = too_few.clone().map(|bake| bake.new.requests).fold(0, u64::saturating_add);
     let too_few: Vec<u64> =
         too_few.map(|assessment| assessment.new.requests.min(assessment.old.requests)).collect();
     if let Some(most) = too_few.iter().max() {
@@ -360,6 +438,10 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
              {REQUESTS_MIN}",
             of_bakes(too_few.len())
         ));
+    }
+
+    if errors > 0 {
+        parts.push(format!("it failed {} in that time", failed_of(errors, all)));
     }
 
     if let count @ 1.. =
@@ -408,10 +490,15 @@ pub fn event_sentence(event: &Event) -> Option<String> {
             format!("{pipeline} no longer fails its users")
         }
         (_, "more-errors") => {
-            format!("the new release failed {failed}, a larger share than the old release")
+            format!("the new release failed {failed}, and did worse than the old release")
         }
-        (_, "slower") => {
-            format!("the new release answered {count} more slowly than the old release")
+        (_, "slower") => "the new release answered more slowly than the old release".to_owned(),
+        (_, "unusual-answers") => {
+            "the new release gave far more unusual answers than the old release".to_owned()
+        }
+        (_, "assets-missing") => "the new release served none of its assets".to_owned(),
+        (_, "not-judged") if number(DataKey::Failed) > 0 => {
+            format!("not judged: the new release failed {failed}")
         }
         (_, "not-judged") => format!("not judged: {count} reached the new release"),
         (_, "no-worse") => {

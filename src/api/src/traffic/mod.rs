@@ -17,7 +17,10 @@ use swell_records::{
 use swell_wire::routing::traffic::RecentTotals;
 use utoipa::ToSchema;
 
-use self::judgment::{Compared, millis};
+use self::{
+    concern::{ConcernView, RouteTrafficView},
+    judgment::{Compared, millis},
+};
 use crate::open::Open;
 
 /// A share of the traffic, in percent.
@@ -116,14 +119,17 @@ pub struct ArmView {
 impl ArmView {
     /// The metrics of the new release and of the old one, in that order.
     pub fn both(assessment: &Assessment, compared: &Compared) -> (Self, Self) {
-        let of = |release: &String, Figures { requests, errors, p50_us, p99_us }| Self {
-            release: release.clone(),
+        (Self::of(&compared.new, assessment.new), Self::of(&compared.old, assessment.old))
+    }
+
+    fn of(release: &str, Figures { requests, errors, p50_us, p99_us }: Figures) -> Self {
+        Self {
+            release: release.to_owned(),
             requests,
             errors,
             p50_ms: p50_us.map(millis),
             p99_ms: p99_us.map(millis),
-        };
-        (of(&compared.new, assessment.new), of(&compared.old, assessment.old))
+        }
     }
 }
 
@@ -136,6 +142,8 @@ pub enum FindingView {
     Slower,
     SuspectMoreErrors,
     SuspectSlower,
+    UnusualAnswers,
+    AssetsMissing,
     Leaning,
     TooFewRequests,
     Fine,
@@ -144,10 +152,16 @@ pub enum FindingView {
 impl From<Finding> for FindingView {
     fn from(finding: Finding) -> Self {
         match finding {
-            Finding::Worse(Symptom::Errors) => Self::MoreErrors,
+            Finding::Worse(Symptom::Errors | Symptom::SharedErrors) => Self::MoreErrors,
             Finding::Worse(Symptom::Latency) => Self::Slower,
-            Finding::Suspect(Symptom::Errors) => Self::SuspectMoreErrors,
+            Finding::Suspect(Symptom::Errors | Symptom::SharedErrors) => Self::SuspectMoreErrors,
             Finding::Suspect(Symptom::Latency) => Self::SuspectSlower,
+            Finding::Worse(Symptom::Unusual) | Finding::Suspect(Symptom::Unusual) => {
+                Self::UnusualAnswers
+            }
+            Finding::Worse(Symptom::Assets) | Finding::Suspect(Symptom::Assets) => {
+                Self::AssetsMissing
+            }
             Finding::Leaning => Self::Leaning,
             Finding::TooFewRequests => Self::TooFewRequests,
             Finding::Fine => Self::Fine,
@@ -172,6 +186,14 @@ pub struct TrafficEvidenceView {
     /// Requests to the old release. At a share of 100, these are from its last minutes before the
     /// switch.
     pub old: ArmView,
+    /// What the judge holds against the new release, the most severe first.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub concerns: Vec<ConcernView>,
+    /// Up to 12 routes: those with a concern or with failures, and then the busiest ones.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub routes: Vec<RouteTrafficView>,
 }
 
 impl TrafficEvidenceView {
@@ -183,6 +205,8 @@ impl TrafficEvidenceView {
             region: evidence.region.clone(),
             share: percent(evidence.weight),
             finding: Open::Known(evidence.assessment.finding.into()),
+            concerns: ConcernView::all(evidence, compared),
+            routes: RouteTrafficView::all(evidence, compared),
             new,
             old,
         }

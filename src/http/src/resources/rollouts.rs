@@ -285,7 +285,8 @@ pub async fn measured(
         return Ok(None);
     };
     let traffic = app.sessions.trial_traffic(key).await;
-    Ok(checks::assess(rollout, split, &traffic).into_iter().next())
+    let verdicts = checks::verdicts_of(&app.node.view(), rollout.id)?;
+    Ok(checks::assess(&verdicts, rollout, split, &traffic).into_iter().next())
 }
 
 /// The view of a rollout with all its details.

@@ -131,6 +131,8 @@ async fn analysis_has_the_running_bake_with_its_limits_and_keeps_it_after_the_ve
         region: None,
         weight,
         assessment,
+        details: Default::default(),
+        carried: Vec::new(),
         watched: Millis(3000),
         is_shadow: false,
         series,

@@ -23,7 +23,8 @@ pub struct Analysis {
     pub p99: Thousandths,
     /// Whether a failing verdict rolls the release back, or is only recorded.
     pub mode: AnalysisMode,
-    /// What happens when a bake had too few requests to judge the release.
+    /// What happens when a bake had too few requests to judge the release, or when the errors of
+    /// both releases jumped.
     pub inconclusive: Inconclusive,
 }
 

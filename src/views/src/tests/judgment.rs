@@ -29,6 +29,8 @@ fn found(finding: Finding) -> TrafficEvidence {
         region: None,
         weight,
         assessment,
+        details: Default::default(),
+        carried: Vec::new(),
         watched: Millis(3000),
         is_shadow: false,
         series: None,

@@ -12,7 +12,7 @@ use swell_records::{
 };
 use swell_rules::rollout::{
     Stage,
-    checks::{GatewaySilence, Readings, TrafficReading, assess, next_check},
+    checks::{GatewaySilence, Readings, TrafficReading, assess, next_check, verdicts_of},
 };
 use swell_values::{digest::Digest, units::Millis};
 use swell_wire::{
@@ -99,11 +99,12 @@ impl Checks {
             return Ok(None);
         };
         let traffic = context.sessions.trial_traffic(key.clone()).await;
+        let verdicts = verdicts_of(&context.node.view(), rollout.id)?;
 
         // Points are one second apart at first, because a bad release fails early.
         let spacing_ms = (traffic.watched.0 / POINTS_MAX).max(1000);
         for TrafficEvidence { service, region, assessment, watched, .. } in
-            assess(rollout, &split, &traffic)
+            assess(&verdicts, rollout, &split, &traffic)
         {
             let mut series = self.series.points();
             let points = series.entry((service, region)).or_default();

@@ -22,9 +22,9 @@ pub use self::{
         Quarantined, Rotation, default_goal, deployment_key, irreversible_since, running_rollback,
     },
     reason::{
-        BlockReason, BlownFuse, EndReason, Evidence, FailureCause, PauseReason, QueryError,
-        QueryResult, REASON_TEXT_BYTES_MAX, RollbackReason, SAMPLE_NAMES_MAX, StartReason,
-        TargetSample, TrafficEvidence, WaitReason,
+        BlockReason, BlownFuse, CarriedCounts, EndReason, Evidence, FailureCause, PauseReason,
+        QueryError, QueryResult, REASON_TEXT_BYTES_MAX, RollbackReason, SAMPLE_NAMES_MAX,
+        StartReason, TargetSample, TrafficEvidence, WaitReason,
     },
     record::{
         ChunkSets, OpenRollout, PlacedChunks, RolloutByPipeline, RolloutCounts, RolloutEvidence,

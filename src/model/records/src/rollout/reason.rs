@@ -5,7 +5,7 @@
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
-use swell_analysis::{Assessment, Details, Weight};
+use swell_analysis::{Assessment, Carried, Details, Weight};
 use swell_pipeline_file::{Compare, Thousandths};
 use swell_values::{
     digest::Digest,
@@ -238,6 +238,9 @@ pub struct TrafficEvidence {
     pub assessment: Assessment,
     #[serde(default)]
     pub details: Details,
+    /// The counts that the next bake builds on, for all services.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub carried: Vec<CarriedCounts>,
     /// Time for which gateways measured.
     pub watched: Millis,
     /// Whether the verdict was recorded but not enforced, because of `mode = "shadow"`.
@@ -245,6 +248,14 @@ pub struct TrafficEvidence {
     /// The assessments over time, as JSON in the content store. They are stored just after the
     /// verdict, and may be missing.
     pub series: Option<Digest>,
+}
+
+/// The sums of the bakes so far, for one service at the gateways of one region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CarriedCounts {
+    pub service: ServiceName,
+    pub region: Option<String>,
+    pub counts: Carried,
 }
 
 /// What a Prometheus gate found. Numbers are decimal text.

@@ -54,12 +54,12 @@ impl EventReason for Evidence {
             Evidence::Traffic(traffic) => {
                 let Assessment { finding, new, .. } = traffic.assessment;
                 let reason = match finding {
-                    Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => {
-                        "more-errors"
-                    }
-                    Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => {
-                        "slower"
-                    }
+                    Finding::Worse(symptom) | Finding::Suspect(symptom) => match symptom {
+                        Symptom::Errors | Symptom::SharedErrors => "more-errors",
+                        Symptom::Latency => "slower",
+                        Symptom::Unusual => "unusual-answers",
+                        Symptom::Assets => "assets-missing",
+                    },
                     Finding::TooFewRequests => "not-judged",
                     Finding::Leaning | Finding::Fine => "no-worse",
                 };

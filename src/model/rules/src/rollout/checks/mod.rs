@@ -4,6 +4,7 @@
 
 mod conclusion;
 mod custom;
+mod earlier;
 mod traffic;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ pub use self::{
         GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, SeriesReading,
         comparison_times, query_interval,
     },
+    earlier::verdicts_of,
     traffic::{GATEWAY_SILENCE_MAX, GatewaySilence, TrafficReading, assess},
 };
 
@@ -73,7 +75,7 @@ pub fn next_check<T: ReadTables>(
         && (reading.key.rollout, reading.key.round) == (split.rollout, split.rounds)
     {
         concluded.extend(
-            traffic::conclude(rollout, split, elapsed, reading)
+            traffic::conclude(&verdicts_of(tables, rollout.id)?, rollout, split, elapsed, reading)
                 .map(|conclusion| (Gate::Analysis, conclusion)),
         );
         full_round =

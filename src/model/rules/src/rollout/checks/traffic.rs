@@ -3,18 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Report, Rules, judge};
+use swell_analysis::{
+    Assessment, Figures, Finding, REQUESTS_MIN, Report, Rules, Severity, Symptom, examine,
+};
 use swell_pipeline_file::{Analysis, AnalysisMode, Inconclusive, Judge};
 use swell_records::{
     fleet::RegisteredGateway,
     gate::Gate,
-    rollout::{Evidence, RolloutHead, SAMPLE_NAMES_MAX, Split, TrafficEvidence, Verdict},
+    rollout::{
+        CarriedCounts, Evidence, RolloutHead, SAMPLE_NAMES_MAX, Split, TrafficEvidence, Verdict,
+        VerdictRecord,
+    },
     tables::{ReadTables, Scan, TablesError},
 };
 use swell_values::{ids::GatewayId, service::ServiceKey, units::Millis};
 use swell_wire::routing::traffic::{TrialKey, TrialTraffic};
 
-use super::{OVERTIME, conclusion::Conclusion};
+use super::{OVERTIME, conclusion::Conclusion, earlier};
 
 /// The rollout pauses if a gateway sends no fresh report for this long. This is well below the
 /// minute after which a silent gateway is lost.
@@ -78,8 +83,9 @@ impl GatewaySilence {
 
 /// Judges each service of `split`, once for the gateways of the region that is being changed and
 /// once for the gateways without a region. The most significant result comes first. Empty between
-/// two bakes.
+/// two bakes. The judge builds on the earlier `verdicts`.
 pub fn assess(
+    verdicts: &[VerdictRecord],
     rollout: &RolloutHead,
     split: &Split,
     traffic: &TrialTraffic,
@@ -92,6 +98,7 @@ pub fn assess(
     let analysis = &rollout.settings.analysis;
     let nothing = Report::default();
     let mut results = Vec::new();
+    let mut carried = Vec::new();
 
     for (service, region) in split
         .services
@@ -107,35 +114,60 @@ pub fn assess(
             sequential: analysis.judge == Judge::Sequential,
         };
         let report = traffic.reports.get(&(service.clone(), region.cloned())).unwrap_or(&nothing);
+        let assets = traffic.assets.get(service).copied().unwrap_or_default();
+        let judgment =
+            examine(report, &rules, &earlier::context(verdicts, service, region, assets));
+
+        carried.push(CarriedCounts {
+            service: service.clone(),
+            region: region.cloned(),
+            counts: judgment.carried,
+        });
         results.push(TrafficEvidence {
             service: service.clone(),
             region: region.cloned(),
             weight: shares.weight,
-            assessment: judge(report, &rules),
+            assessment: judgment.assessment,
+            details: judgment.details,
+            carried: Vec::new(),
             watched: traffic.watched,
             is_shadow: analysis.mode == AnalysisMode::Shadow,
             series: None,
         });
     }
 
-    results.sort_by_key(|result| {
-        let rank = match result.assessment.finding {
-            Finding::Worse(_) => 0,
-            Finding::Suspect(_) => 1,
-            Finding::Leaning => 2,
-            // `Fine` ranks before `TooFewRequests`, so that one idle service does not leave the
-            // release unjudged.
-            Finding::Fine => 3,
-            Finding::TooFewRequests => 4,
-        };
-        (rank, std::cmp::Reverse(result.assessment.new.requests))
-    });
+    results.sort_by_key(|result| (rank(result), std::cmp::Reverse(result.assessment.new.requests)));
+    // Only the first result becomes a verdict.
+    if let Some(first) = results.first_mut() {
+        first.carried = carried;
+    }
     results
+}
+
+/// Lower for a more significant result.
+fn rank(result: &TrafficEvidence) -> u8 {
+    match result.assessment.finding {
+        Finding::Worse(_) => 0,
+        Finding::Suspect(_) if result.details.severity() == Some(Severity::Pause) => 1,
+        Finding::Suspect(_) => 2,
+        Finding::Leaning | Finding::Fine if is_obscured(result) => 3,
+        Finding::Leaning => 4,
+        // `Fine` ranks before `TooFewRequests`, so that one idle service does not leave the release
+        // unjudged.
+        Finding::Fine => 5,
+        Finding::TooFewRequests => 6,
+    }
+}
+
+/// Whether both releases fail so much that a difference between them may not show.
+fn is_obscured(result: &TrafficEvidence) -> bool {
+    result.details.concerns.iter().any(|concern| concern.symptom == Symptom::SharedErrors)
 }
 
 /// The verdict of the analysis, if it is due. Partial data may fail a release; a pass needs fresh
 /// data from every gateway.
 pub(super) fn conclude(
+    verdicts: &[VerdictRecord],
     rollout: &RolloutHead,
     split: &Split,
     elapsed: Millis,
@@ -152,13 +184,16 @@ pub(super) fn conclude(
 
     let analysis = &rollout.settings.analysis;
     let bake = rollout.settings.bake;
-    let results = assess(rollout, split, &reading.traffic);
+    let results = assess(verdicts, rollout, split, &reading.traffic);
     let first = results.first()?;
     let enforced =
         |verdict| if analysis.mode == AnalysisMode::Shadow { Verdict::Pass } else { verdict };
     let concluded = |verdict| Some((enforced(verdict), Evidence::Traffic(Box::new(first.clone()))));
     if matches!(first.assessment.finding, Finding::Worse(_)) {
         return concluded(Verdict::Fail);
+    }
+    if first.details.severity() == Some(Severity::Pause) {
+        return concluded(Verdict::Suspect);
     }
 
     if reading.silent.iter().any(|(_, silence)| *silence >= GATEWAY_SILENCE_MAX) {
@@ -190,9 +225,16 @@ pub(super) fn conclude(
     }
 
     concluded(match first.assessment.finding {
-        Finding::Suspect(_) if analysis.judge == Judge::Threshold => Verdict::Fail,
+        Finding::Suspect(Symptom::Errors | Symptom::Latency)
+            if analysis.judge == Judge::Threshold =>
+        {
+            Verdict::Fail
+        }
         Finding::Worse(_) | Finding::Suspect(_) => Verdict::Suspect,
         Finding::TooFewRequests if analysis.inconclusive == Inconclusive::Pause => {
+            Verdict::Inconclusive
+        }
+        _ if is_obscured(first) && analysis.inconclusive == Inconclusive::Pause => {
             Verdict::Inconclusive
         }
         Finding::TooFewRequests | Finding::Leaning | Finding::Fine => Verdict::Pass,

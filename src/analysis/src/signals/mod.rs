@@ -1,0 +1,28 @@
+//! The signals: the ways in which the judge compares two releases.
+
+mod assets;
+mod failures;
+mod latency;
+mod refusals;
+mod route_failures;
+mod route_latency;
+mod shared_failures;
+mod unusual;
+
+pub(crate) use self::{failures::Failures, route_failures::RouteFailures};
+use crate::signal::Signal;
+
+/// All signals. Among concerns of the same severity, those of an earlier signal are shown first.
+pub(crate) const SIGNALS: [&dyn Signal; 8] = [
+    &Failures,
+    &RouteFailures,
+    &latency::Latency,
+    &route_latency::RouteLatency,
+    &assets::Assets,
+    &unusual::Unusual,
+    &refusals::Refusals,
+    &shared_failures::SharedFailures,
+];
+
+#[cfg(test)]
+mod tests;
