@@ -48,6 +48,7 @@ mod planted_bugs;
 mod policy;
 mod ports;
 mod private_sources;
+mod protections;
 mod push;
 mod pusher;
 mod refusals;

@@ -127,7 +127,7 @@ impl Project {
 /// Waits until the rollout has ended or needs a person. Asserts that its state or its wait code is
 /// `expected`.
 #[track_caller]
-fn assert_reaches(client: &Client, id: &str, expected: &str) -> Value {
+pub fn assert_reaches(client: &Client, id: &str, expected: &str) -> Value {
     let mut rollout = Value::Null;
     client.wait_until(&format!("{id} is {expected}"), |client| {
         rollout = client.try_get(&format!("/v1/rollouts/{id}")).unwrap_or_default();
@@ -152,7 +152,7 @@ fn changed(of: &Value) -> u64 {
 }
 
 /// Runs `swell` with a developer's token. Returns its exit code and all of its output.
-fn as_developer(client: &Client, name: &str, line: &str) -> (i32, String) {
+pub fn as_developer(client: &Client, name: &str, line: &str) -> (i32, String) {
     let token = client.create_token(&[name, "--role", "developer"]);
     let output = client.command().env("SWELL_TOKEN", token).args(line.split(' ')).output().unwrap();
     (output.status.code().unwrap(), text(&output.stdout) + &text(&output.stderr))

@@ -29,7 +29,7 @@ const ROUND: u64 = 500;
 const BUILT_WITHIN: Duration = Duration::from_secs(60);
 
 /// Servers and a runner that may fetch from `forges`, with the secrets `hook` and `token`.
-fn cluster(count: u64, forges: &Forges) -> Servers {
+pub fn cluster(count: u64, forges: &Forges) -> Servers {
     let server_config = format!("[git]\nhttp_roots = ['{}']\n", forges.url);
     let servers = Servers::start(Setup { servers: count, server_config, ..Setup::default() });
     let token = servers.join_token(&["--role", "runner"]);

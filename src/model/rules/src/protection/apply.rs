@@ -152,10 +152,12 @@ fn protect<T: Tables>(
         ));
     }
 
+    // The name of a service account begins with its team.
+    let is_name = |name: &String| name.splitn(2, '/').all(is_user);
     for (what, people) in
         [("approvers", approvers), ("uploaders", uploaders), ("operators", operators)]
     {
-        if people.len() > LISTED_MAX || !people.iter().all(|name| is_user(name)) {
+        if people.len() > LISTED_MAX || !people.iter().all(is_name) {
             return Err(invalid(
                 what,
                 format!("name up to {LISTED_MAX} people, by the names of their tokens"),

@@ -1,5 +1,7 @@
 //! Tests which releases and people a protected environment admits.
 
+mod safeguards;
+
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
     build::BuildAction,

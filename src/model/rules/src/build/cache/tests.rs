@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod trust;
+
 use swell_pipeline_file::{CACHES_MAX, PipelineFile};
 use swell_records::{
     build::{
