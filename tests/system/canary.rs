@@ -1,6 +1,7 @@
 //! Tests that releases which pass their probes are judged by real requests. Bad releases roll back
 //! automatically, and good ones proceed.
 
+mod clients;
 mod full;
 mod incidents;
 mod shop;

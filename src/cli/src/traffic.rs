@@ -5,7 +5,7 @@ use crate::{human, output::table};
 use swell_api::{
     fleet::DeploymentView,
     rollout::RolloutView,
-    traffic::{ArmView, GateKind, SplitState, SplitView},
+    traffic::{ArmView, GateKind, RecentTrafficView, SplitState, SplitView},
 };
 
 /// A share that the server gave in percent: `5%`, `16.6%`, `0.002%`.
@@ -21,6 +21,14 @@ fn error_share(errors: u64, requests: u64) -> String {
         percent if errors < requests => format!("{}%", percent.round().min(99.0)),
         _ => "100%".to_owned(),
     }
+}
+
+/// Follows the share of errors if that alone would mislead, as when every request gets a 404.
+fn unusual_note(recent: &RecentTrafficView) -> String {
+    if !recent.often_unusual {
+        return String::new();
+    }
+    format!(" ({} unusual)", error_share(recent.unusual, recent.requests))
 }
 
 fn latency(millis: Option<f64>) -> String {
@@ -116,7 +124,10 @@ pub fn comparison(arms: [&ArmView; 2]) -> String {
 /// The columns REQ/MIN and ERRORS.
 pub fn columns(deployment: &DeploymentView) -> [String; 2] {
     match &deployment.traffic {
-        Some(recent) => [recent.requests.to_string(), error_share(recent.errors, recent.requests)],
+        Some(recent) => [
+            recent.requests.to_string(),
+            error_share(recent.errors, recent.requests) + &unusual_note(recent),
+        ],
         None => ["-".to_owned(), "-".to_owned()],
     }
 }
@@ -126,5 +137,9 @@ pub fn recent(deployment: &DeploymentView) -> Option<String> {
     let recent = deployment.traffic.as_ref()?;
     let count = human::count(recent.requests, "request");
     let failed = error_share(recent.errors, recent.requests);
-    Some(format!("{count} in the last minute, {failed} failed, p99 {}", latency(recent.p99_ms)))
+    let unusual = unusual_note(recent);
+    Some(format!(
+        "{count} in the last minute, {failed} failed{unusual}, p99 {}",
+        latency(recent.p99_ms)
+    ))
 }

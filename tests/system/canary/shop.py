@@ -24,6 +24,8 @@ class Handler(BaseHTTPRequestHandler):
             body = f"queue_depth {QUEUE + random.random()}\n"
         elif self.path == "/break":
             failing = 1.0
+        elif self.path == "/?fail":
+            status = 500
         elif self.path == "/hang":
             os.kill(os.getpid(), signal.SIGSTOP)
         elif self.path.startswith("/probe/"):

@@ -12,6 +12,9 @@ const rounded = (value: number) => (value >= 10 ? number(Math.round(value)) : tw
 export const percent = (value: number) => (value > 0 && value < 0.01 ? "<0.01%" : `${rounded(value)}%`);
 export const errorShare = ({ errors, requests }: { errors: number; requests: number }) =>
   requests > 0 ? (100 * errors) / requests : null;
+/** Follows the errors if they alone would mislead, as when every request gets a 404. */
+export const unusualNote = (traffic: { requests: number; unusual?: number; often_unusual?: boolean }) =>
+  traffic.often_unusual ? ` (${percent((100 * (traffic.unusual ?? 0)) / traffic.requests)} unusual)` : "";
 export const latency = (ms: number) => (ms >= 1000 ? `${rounded(ms / 1000)} s` : `${rounded(ms)} ms`);
 export const orDash = (value: number | null | undefined, format: (value: number) => string) =>
   value == null ? "–" : format(value);

@@ -108,7 +108,7 @@ pub struct ArmView {
     pub release: String,
     /// Number of requests.
     pub requests: u64,
-    /// Number of requests that got a status from 500 to 599, or no response.
+    /// Number of requests that failed, such as with a 5xx, a gRPC error, a broken body or a hang.
     pub errors: u64,
     /// Median latency; null if no request was answered.
     pub p50_ms: Option<f64>,
@@ -218,8 +218,15 @@ impl TrafficEvidenceView {
 pub struct RecentTrafficView {
     /// Number of requests.
     pub requests: u64,
-    /// Number of requests that got a status from 500 to 599, or no response.
+    /// Number of requests that failed, such as with a 5xx, a gRPC error, a broken body or a hang.
     pub errors: u64,
+    /// Number of requests that got a 4xx, a redirect, an empty 200, or a WebSocket that closed at
+    /// once.
+    #[serde(default)]
+    pub unusual: u64,
+    /// Whether so many requests were unusual that `errors` alone would mislead.
+    #[serde(default)]
+    pub often_unusual: bool,
     /// Latency that 99% of the requests did not exceed; null if none was answered.
     pub p99_ms: Option<f64>,
 }
@@ -227,9 +234,17 @@ pub struct RecentTrafficView {
 impl RecentTrafficView {
     /// The recent traffic of the releases that `deployment` serves now. `None` if they had none.
     pub fn of(deployment: &Deployment, recent: &RecentTotals) -> Option<Self> {
-        let Figures { requests, errors, p99_us, .. } =
-            recent.of_serving_releases(deployment).figures();
-        (requests > 0).then(|| Self { requests, errors, p99_ms: p99_us.map(millis) })
+        let totals = recent.of_serving_releases(deployment).unweighted();
+        let Figures { requests, errors, p99_us, .. } = totals.figures();
+        let unusual = totals.unusual.min(requests);
+        let often_unusual = unusual >= requests.div_ceil(4);
+        (requests > 0).then(|| Self {
+            requests,
+            errors,
+            unusual,
+            often_unusual,
+            p99_ms: p99_us.map(millis),
+        })
     }
 }
 

@@ -26,6 +26,18 @@ async fn status_names_the_newest_quarantined_release_whichever_was_quarantined_l
 }
 
 #[tokio::test]
+async fn status_does_not_show_only_zero_errors_when_every_request_is_refused() {
+    let server = Fake::start(|_| {
+        let traffic = json!({ "requests": 9, "errors": 0, "unusual": 9, "often_unusual": true });
+        let deployment = json!({ "pipeline": "shop", "stable": "shop@8", "traffic": traffic });
+        Reply::Json(200, overview(&json!([deployment]), json!({})))
+    })
+    .await;
+    let said = typed(&server.addr, &["status"]).run().await;
+    assert!(said.out.contains("0% (100% unusual)"), "{}", said.out);
+}
+
+#[tokio::test]
 async fn validation_finds_a_schedule_that_would_never_run() {
     let server = Fake::start(|_| Reply::Json(200, json!({}))).await;
     let file = tempfile::NamedTempFile::new().unwrap();

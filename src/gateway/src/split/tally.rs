@@ -201,14 +201,14 @@ impl Tally {
         self.end(Ending::Unanswered);
     }
 
-    /// Ends an attempt that says nothing about the release, such as one that the client broke.
+    /// Ends an attempt that failed through the client's own fault.
     pub fn excused(&mut self) {
         self.phase = Phase::Idle;
-        if let Some(instance) = &self.instance
-            && let Some(attempt) = self.attempt.take()
-        {
-            instance.meter.count_attempt(attempt);
-        }
+    }
+
+    /// Ends a miss of an asset as served, because the user gets the file from another release.
+    pub fn recovered(&mut self) {
+        self.end(Ending::Status(200));
     }
 
     /// Ends an exchange whose body broke off.

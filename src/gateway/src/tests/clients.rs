@@ -132,3 +132,44 @@ async fn http2_client_that_reads_no_answer_lets_go_of_the_instance() {
     assert_eq!(gateway.table.in_flight(large.address), 1);
     gateway.drained(large.address).await;
 }
+
+/// Starts an instance with so many `workers`. It answers a POST with an endless body.
+async fn instance_with_workers(workers: usize) -> std::net::SocketAddr {
+    let listener = std::sync::Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
+    for _ in 0..workers {
+        let listener = listener.clone();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let mut buffer = vec![0; 1 << 16];
+                let length = stream.read(&mut buffer).await.unwrap_or(0);
+                let head = &buffer[..length];
+                if head.starts_with(b"GET /slow") {
+                    tokio::time::sleep(Millis(4000).as_duration()).await;
+                }
+                stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n").await.ok();
+                while head.starts_with(b"POST") && stream.write_all(&buffer).await.is_ok() {}
+            }
+        });
+    }
+    listener.local_addr().unwrap()
+}
+
+#[tokio::test]
+async fn slow_readers_beyond_the_buffer_give_way_only_when_no_worker_is_left() {
+    let instance = instance_with_workers(4).await;
+    let mut config = config();
+    config.limits.response_buffer_max.0 = 1 << 20;
+    let gateway = Running::with(config).await;
+    gateway.table.apply(&to(1, &[instance])).unwrap();
+    let (mut sender, _connection) = connect(&gateway, 1).await;
+    let mut download = || sender.send_request(request("text/plain"));
+
+    let _honest = [download().await.unwrap(), download().await.unwrap()];
+    assert_eq!(gateway.get("/slow").await.0, 200);
+    assert!(gateway.table.in_flight(instance) >= 2);
+
+    let _hostile: Vec<_> = (0..20).map(|_| download()).collect();
+    until("all workers being held", || gateway.table.in_flight(instance) == 22).await;
+    assert_eq!(gateway.get("/").await.0, 200);
+    until("half of the workers being free", || gateway.table.in_flight(instance) <= 2).await;
+}

@@ -2,6 +2,7 @@
 //! measures.
 
 mod affinity;
+mod outcomes;
 mod skew;
 
 use std::{

@@ -23,7 +23,7 @@
   import TargetNames from "../../components/TargetNames.svelte";
   import TrafficSplit from "../../components/TrafficSplit.svelte";
   import { to } from "../../shell/router.svelte";
-  import { errorShare, fullTime, latency, number, orDash, percent, plural, timeOfDay, who } from "../../text/format";
+  import { errorShare, fullTime, latency, number, orDash, percent, plural, timeOfDay, unusualNote, who } from "../../text/format";
   import Addresses from "./Addresses.svelte";
   import Flags from "./Flags.svelte";
   import History from "./History.svelte";
@@ -65,7 +65,7 @@
       {
         name: "Error rate",
         value: orDash(traffic && errorShare(traffic), percent),
-        note: traffic ? plural(traffic.errors, "error") : undefined,
+        note: traffic ? plural(traffic.errors, "error") + unusualNote(traffic) : undefined,
       },
       { name: "Latency, p99", value: orDash(traffic?.p99_ms, latency) },
     ];

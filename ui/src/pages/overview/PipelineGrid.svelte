@@ -8,7 +8,7 @@
   import Status from "../../components/Status.svelte";
   import Time from "../../components/Time.svelte";
   import { to } from "../../shell/router.svelte";
-  import { errorShare, number, numberOf, orDash, percent } from "../../text/format";
+  import { errorShare, number, numberOf, orDash, percent, unusualNote } from "../../text/format";
 
   let { overview }: { overview: Overview } = $props();
 
@@ -36,6 +36,7 @@
       {#if tone !== "good"}{lookOf(health.state).label} ·{/if}
       {number(instancesOf(health).serving)}/{number(instancesOf(health).wanted)} healthy
       {#if traffic?.requests}<span class="errors nowrap">{orDash(errorShare(traffic), percent)} errors</span>{/if}
+      {#if traffic?.often_unusual}<span class="nowrap">{unusualNote(traffic)}</span>{/if}
     </span>
   </a>
 {/snippet}

@@ -14,7 +14,7 @@
   import { placeOf, stateOf } from "../../components/states";
   import Status from "../../components/Status.svelte";
   import { to } from "../../shell/router.svelte";
-  import { errorShare, numberOf, orDash, percent } from "../../text/format";
+  import { errorShare, numberOf, orDash, percent, unusualNote } from "../../text/format";
 
   let { pipeline, rollouts }: { pipeline: string; rollouts: Rollout[] } = $props();
 
@@ -65,7 +65,7 @@
                 {#if stable}<ReleaseCommit release={stable} />{/if}
                 <p class="muted small clamp">
                   {health.summary}{traffic?.requests
-                    ? ` · ${orDash(errorShare(traffic), percent)} errors in the last minute`
+                    ? ` · ${orDash(errorShare(traffic), percent)} errors${unusualNote(traffic)} in the last minute`
                     : ""}
                 </p>
               </section>

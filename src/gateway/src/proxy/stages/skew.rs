@@ -77,8 +77,7 @@ pub async fn recover(exchange: &mut Exchange<'_>, routed: &mut Routed, answered:
     match Box::pin(ask_others(exchange, routed, asset, &first)).await {
         Some(found) => {
             first.meter.count_assets(FALLBACK);
-            // The user gets the file, so the miss is not an unusual response.
-            answered.tally.excused();
+            answered.tally.recovered();
             *answered = found;
         }
         None => first.meter.count_assets(MISSING),

@@ -1,0 +1,48 @@
+"""Clients of a gateway on loopback. Usage: clients.py PORT FUNCTION [ARGUMENT]"""
+
+import http.client
+import random
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+PORT = int(sys.argv[1])
+HOST = "web.shop.production"
+
+
+def get(address, user, path):
+    connection = http.client.HTTPConnection("127.0.0.1", PORT, 60, (address, 0))
+    connection.request("GET", path, headers={"host": HOST, "cookie": f"swell_user={user}"})
+    page = connection.getresponse().read().decode().strip()
+    connection.close()
+    return page
+
+
+def crowd():
+    """A thousand users at a hundred addresses."""
+    with ThreadPoolExecutor(8) as pool:
+        while True:
+            users = random.sample(range(1000), 8)
+            list(pool.map(lambda user: get(f"127.0.1.{user % 100 + 1}", user, "/"), users))
+
+
+def stranger(page):
+    """Invents users, and makes the requests of those who get `page` fail."""
+    while True:
+        user = random.random()
+        if get("127.0.2.1", user, "/healthz") == page:
+            get("127.0.2.1", user, "/?fail")
+        time.sleep(0.01)
+
+
+def grpc_calls():
+    import grpc
+
+    options = [("grpc.enable_http_proxy", 0), ("grpc.default_authority", HOST)]
+    pay = grpc.insecure_channel(f"127.0.0.1:{PORT}", options).unary_unary("/shop.Cart/Pay")
+    while True:
+        pay.future(b"order", timeout=60).exception()
+        time.sleep(0.01)
+
+
+globals()[sys.argv[2]](*sys.argv[3:])
