@@ -13,6 +13,7 @@ use hyper::{
 };
 use serde::Serialize;
 use tokio::{runtime::Handle, sync::Semaphore};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     auth::{
@@ -30,6 +31,7 @@ use crate::{
     problem::Problem,
     reads::{summaries::Summaries, waits::Waits},
     secrets::Secrets,
+    sso::{connection::Connection, renewals},
     streams::{log_relay::LogRelay, server_list::ServerList, shared_event_tail::SharedEventTail},
     tls::ApiTls,
 };
@@ -146,6 +148,8 @@ pub struct AppState {
     pub(super) artifact_lanes: swell_artifacts::lanes::Lanes,
     pub(super) rules: Arc<Rules>,
     pub(super) token_uses: Arc<TokenUses>,
+    pub(super) sso: Arc<Connection>,
+    _renewals: AbortOnDropHandle<()>,
     pub(super) denials: Arc<Denials>,
     pub(super) token_freshness: Arc<TokenFreshness>,
     pub(super) events: SharedEventTail,
@@ -185,6 +189,7 @@ impl App {
         let token_uses = Arc::new(TokenUses::start(api.node.clone(), Arc::clone(&api.sessions)));
         let log_relay = LogRelay::start(api.node.clone(), Arc::clone(&api.sessions));
         let denials = Arc::new(Denials::start(Arc::clone(&api.proposer)));
+        let sso = Arc::new(Connection::new(Arc::clone(&api.secrets)));
         let rules = Arc::new(rules);
         let waits = Arc::new(Waits::new(Arc::clone(&api.sessions)));
         let archive_reads = Arc::new(Semaphore::new(ARCHIVE_READS_MAX));
@@ -193,6 +198,8 @@ impl App {
         Self(Arc::new(AppState {
             server_list: Arc::new(ServerList::new(api.node.clone())),
             dashboard: DashboardFiles::new(api.options.dashboard),
+            _renewals: renewals::start(api.node.clone(), Arc::clone(&sso)),
+            sso,
             summaries: Arc::default(),
             api,
             meters: Arc::default(),

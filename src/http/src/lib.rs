@@ -15,6 +15,7 @@
 //! - `streams`: the newest events, the output of services, and the WebSocket of a session
 //! - `metrics`, `scrape`: metrics for Prometheus, and their current values
 //! - `secrets`: sealing and opening of secrets
+//! - `sso`: the connection to the identity provider, and the renewal of sign-ins
 //! - `dashboard_files`: the files of the dashboard
 //! - `serve`, `tls`: the listening socket and its certificates
 
@@ -35,6 +36,7 @@ mod routes;
 mod scrape;
 mod secrets;
 mod serve;
+mod sso;
 mod streams;
 mod tls;
 

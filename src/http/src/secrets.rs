@@ -70,7 +70,7 @@ impl Secrets {
 
     /// Opens a version without recording an event.
     pub(crate) async fn value(&self, granted: &Granted) -> Result<SecretValue, SecretError> {
-        let name = &granted.name;
+        let name = &granted.id.name;
         let content = granted.content(&self.node.view()).map_err(unavailable(name))?;
         match content {
             Content::Sealed(sealed) => Ok(SecretValue(
@@ -95,16 +95,17 @@ impl Secrets {
         by: Principal,
         user: Subject,
     ) -> Result<SecretValue, SecretError> {
-        let name = &granted.name;
+        let name = &granted.id.name;
         let version = granted.version.number;
         let value = self.value(granted).await?;
         let read = Digest::of(
-            format!("{name} {version} {by} {user} {}", unix_ms() / READ_PERIOD_MS).as_bytes(),
+            format!("{} {version} {by} {user} {}", granted.id, unix_ms() / READ_PERIOD_MS)
+                .as_bytes(),
         );
         let is_recorded = self.recorded().contains(&read);
         if !is_recorded {
             let action = SecretAction::RecordRead {
-                name: name.clone(),
+                id: granted.id.clone(),
                 version,
                 user: Some(user),
                 why: None,
@@ -168,7 +169,7 @@ impl SecretSource for Secrets {
 }
 
 /// The context that binds a ciphertext to its secret's name, so that it cannot be opened as another
-/// secret.
+/// secret. It leaves the pipeline out, because the rule that renames one has no key.
 fn sealed_for(name: &SecretName) -> String {
     format!("secret {name}")
 }

@@ -34,7 +34,8 @@ pub fn secret_view(secret: Secret, usages: Option<Vec<Usage>>) -> SecretView {
 
     let usages = usages.map(|usages| usages.into_iter().map(usage).collect());
     SecretView {
-        name: secret.name.to_string(),
+        name: secret.id.name.to_string(),
+        pipeline: secret.id.pipeline.map(|name| name.to_string()),
         entries: secret.entries.into_iter().map(entry).collect(),
         usages,
     }

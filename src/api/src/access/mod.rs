@@ -4,4 +4,5 @@ pub mod certificate;
 pub mod permission;
 pub mod protection;
 pub mod secret;
+pub mod sso;
 pub mod token;

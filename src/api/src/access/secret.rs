@@ -61,10 +61,22 @@ impl From<Scope> for SecretScope {
 pub struct SecretView {
     /// Name by which pipelines refer to the secret.
     pub name: String,
+    /// Pipeline that the secret belongs to. Null for a shared secret.
+    pub pipeline: Option<String>,
     /// The general value, and the values that override it in specific environments.
     pub entries: Vec<SecretEntryView>,
     /// Releases that run with the secret. Null in lists.
     pub usages: Option<Vec<SecretUsageView>>,
+}
+
+impl SecretView {
+    /// The name that no other secret has: `PIPELINE/NAME`, or `NAME` for a shared secret.
+    pub fn id(&self) -> String {
+        match &self.pipeline {
+            Some(pipeline) => format!("{pipeline}/{}", self.name),
+            None => self.name.clone(),
+        }
+    }
 }
 
 /// Versions of a secret for one environment, or for all.
@@ -102,8 +114,9 @@ pub struct SecretUsageView {
     pub environment: String,
     /// Id of the release.
     pub release: String,
-    /// Version of the secret that the release pins in this environment.
-    pub version: u32,
+    /// Version of the secret that the release pins in this environment. Null if the release still
+    /// pins another secret of the same name.
+    pub version: Option<u32>,
     /// Whether a reconfiguration would bring a newer version, even if it changed no setting.
     pub outdated: bool,
 }
@@ -140,6 +153,10 @@ pub struct SetSecret {
     /// Name of the secret.
     #[schema(value_type = String)]
     pub name: SecretName,
+    /// Pipeline that the secret belongs to. Default: none, which means the shared secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
     /// Environment whose services get this value instead of the general one.
     #[schema(value_type = Option<String>)]
     pub environment: Option<EnvironmentName>,
@@ -161,6 +178,10 @@ pub struct SetSecret {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevealSecret {
+    /// Pipeline that the secret belongs to. Default: none, which means the shared secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
     /// Environment whose current version is revealed.
     #[schema(value_type = Option<String>)]
     pub environment: Option<EnvironmentName>,
@@ -183,10 +204,42 @@ pub struct RevealedSecretView {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeSecretVersion {
+    /// Pipeline that the secret belongs to. Default: none, which means the shared secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
     /// Number of the version.
     pub version: u32,
     /// Reason, recorded in the event log.
     pub why: Option<String>,
+}
+
+/// Chooses among the secrets of one name.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct SecretOwner {
+    /// Pipeline that the secret belongs to. Default: none, which means the shared secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+}
+
+/// Filters of a list of secrets.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct SecretFilter {
+    /// Returns only secrets of this name.
+    #[param(value_type = Option<String>)]
+    pub name: Option<SecretName>,
+    /// Returns only secrets that belong to this pipeline, or are shared with it.
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// Maximum number of items to return.
+    pub limit: Option<usize>,
+    /// The `next` value of the previous page.
+    pub cursor: Option<String>,
 }
 
 /// Extent of a removal.
@@ -194,6 +247,10 @@ pub struct RevokeSecretVersion {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct RemoveSecret {
+    /// Pipeline that the secret belongs to. Default: none, which means the shared secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
     /// Removes only the value of this environment.
     #[param(value_type = Option<String>)]
     pub environment: Option<EnvironmentName>,

@@ -5,8 +5,8 @@
 //! the hash of a session key, sealed with the cluster's seal key. The other half is the session
 //! key, which the page sends itself.
 //!
-//! Sessions are not recorded in state. Every server accepts them, and a session ends with its
-//! token.
+//! Only ended sessions are recorded in state. Every server accepts the others, for as long as it
+//! accepts their token.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use hyper::{
@@ -17,6 +17,7 @@ use hyper::{
 use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
+use swell_records::token::BrowserSession;
 use swell_security::SealKey;
 use swell_values::{digest::Digest, units::Timestamp};
 
@@ -53,9 +54,20 @@ pub struct Pass {
     /// Hash of a random secret: the key of a session, or the identity of a link.
     pub key: Digest,
     pub expires_at: Timestamp,
+    /// Zero in the passes of version 0.1.0.
+    #[serde(default)]
+    pub begun_at: Timestamp,
+    /// Whether the token exists only for this session, and so ends with it.
+    #[serde(default)]
+    pub owns_token: bool,
 }
 
 impl Pass {
+    /// The pass as the list of ended sessions names it.
+    pub fn session(&self) -> BrowserSession {
+        BrowserSession { begun_at: self.begun_at, key: self.key }
+    }
+
     /// Encodes the pass as text that only this cluster's servers can read or create.
     pub fn seal(&self, seal_key: &SealKey, kind: PassKind) -> Result<String, Problem> {
         let bytes = rmp_serde::to_vec(self).map_err(Problem::internal)?;
@@ -82,14 +94,15 @@ pub fn session_key(headers: &HeaderMap) -> Option<&str> {
     }
 }
 
-/// Returns the hash of the token that `key` and the request's cookie together prove.
-pub fn session_token(
+/// Returns the pass that the request's session key and cookie together prove. None if the request
+/// has no session key.
+pub fn session_pass(
     headers: &HeaderMap,
     uri: &Uri,
-    key: &str,
     seal_key: &SealKey,
     now: Timestamp,
-) -> Result<Digest, Problem> {
+) -> Result<Option<Pass>, Problem> {
+    let Some(key) = session_key(headers) else { return Ok(None) };
     let name = cookie_name(headers, uri);
     let key = Digest::of(key.as_bytes());
     let cookies =
@@ -101,15 +114,13 @@ pub fn session_token(
         .take(COOKIES_MAX)
         .filter_map(|value| Pass::open(value, seal_key, PassKind::Session, now));
 
-    passes.find(|pass| pass.key == key).map(|pass| pass.token).ok_or_else(|| {
-        let hint = "sign in again, with a link from `swell ui` or with a token";
-        Problem::new(
-            StatusCode::UNAUTHORIZED,
-            "unauthorized",
-            "the session of this browser has ended",
-            hint,
-        )
-    })
+    passes.find(|pass| pass.key == key).map(Some).ok_or_else(session_ended)
+}
+
+/// The error for a session that is no longer accepted.
+pub fn session_ended() -> Problem {
+    let detail = "the session of this browser has ended";
+    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail, "sign in again")
 }
 
 /// Returns a `Set-Cookie` value that stores `value` for `seconds`. Zero seconds deletes the cookie.

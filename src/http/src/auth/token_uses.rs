@@ -16,12 +16,14 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::auth::peer::Peer;
 use swell_raft::{FeedItem, Node};
 use swell_records::{
-    tables::{ReadTables, key},
-    token::{Token, TokenAction},
+    event::EventKind,
+    tables::{ReadTables, TablesError, key},
+    token::{BrowserSession, Token, TokenAction},
 };
+use swell_rules::token::holder::limit_to_holder;
 use swell_values::{
     ids::TokenId,
-    principal::Principal,
+    principal::{Principal, Role},
     subject::Subject,
     units::{Millis, Timestamp},
 };
@@ -47,11 +49,33 @@ pub struct TokenUses {
 #[derive(Default)]
 struct Uses {
     next_number: u64,
-    /// Uses by token and use number, each with the time at which its token must be checked again.
-    by_token: BTreeMap<(TokenId, u64), (Timestamp, Weak<Peer>)>,
+    /// Uses by token and use number.
+    by_token: BTreeMap<(TokenId, u64), Use>,
+    /// The uses by people, which a change of a person or of the provider can end.
+    of_people: BTreeSet<(TokenId, u64)>,
     by_due: BTreeSet<(Timestamp, TokenId, u64)>,
     /// Sessions and streams by use number. They are cut if the majority is lost.
     needing_majority: BTreeMap<u64, Weak<Peer>>,
+}
+
+struct Use {
+    /// When the token must be checked again.
+    due: Timestamp,
+    admission: Admission,
+    peer: Weak<Peer>,
+}
+
+/// What a request was admitted as. It is cut when that no longer holds.
+pub struct Admission {
+    pub role: Role,
+    pub session: Option<BrowserSession>,
+}
+
+impl Admission {
+    fn holds_for(&self, token: &Token) -> bool {
+        let is_signed_out = self.session.is_some_and(|own| token.ended_sessions.contains(&own));
+        self.role == token.grant.role && !is_signed_out
+    }
 }
 
 /// One use of a token. The use ends when this guard is dropped.
@@ -71,11 +95,21 @@ impl TokenUses {
 
     /// Ties the connection of `peer` to a token. The token is checked again soon, because it may
     /// have been revoked after it was verified.
-    pub fn begin(&self, token: TokenId, peer: &Arc<Peer>, needs_majority: bool) -> TokenUse {
+    pub fn begin(
+        &self,
+        token: TokenId,
+        admission: Admission,
+        peer: &Arc<Peer>,
+        needs_majority: bool,
+    ) -> TokenUse {
         let mut uses = lock(&self.uses);
         uses.next_number += 1;
         let number = uses.next_number;
-        uses.by_token.insert((token, number), (Timestamp(0), Arc::downgrade(peer)));
+        if admission.role.is_person() {
+            uses.of_people.insert((token, number));
+        }
+        let begun = Use { due: Timestamp(0), admission, peer: Arc::downgrade(peer) };
+        uses.by_token.insert((token, number), begun);
         uses.by_due.insert((Timestamp(0), token, number));
         uses.needing_majority.extend(needs_majority.then(|| (number, Arc::downgrade(peer))));
         TokenUse { uses: Arc::clone(&self.uses), token, number }
@@ -86,7 +120,8 @@ impl Drop for TokenUse {
     fn drop(&mut self) {
         let mut uses = lock(&self.uses);
         uses.needing_majority.remove(&self.number);
-        if let Some((due, _)) = uses.by_token.remove(&(self.token, self.number)) {
+        uses.of_people.remove(&(self.token, self.number));
+        if let Some(Use { due, .. }) = uses.by_token.remove(&(self.token, self.number)) {
             uses.by_due.remove(&(due, self.token, self.number));
         }
     }
@@ -110,6 +145,9 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
                     due.extend(lock(&uses).by_token.keys().map(|(token, _)| *token))
                 }
                 FeedItem::Applied(batch) => {
+                    if batch.events.iter().any(|event| may_end_access(event.kind)) {
+                        due.extend(lock(&uses).of_people.iter().map(|(token, _)| *token));
+                    }
                     due.extend(batch.events.iter().filter_map(|event| match event.subject {
                         Subject::Token(token) => Some(token),
                         _ => None,
@@ -133,14 +171,35 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
     }
 }
 
+/// Whether an event can end a person's use without naming its token.
+fn may_end_access(kind: EventKind) -> bool {
+    use EventKind::*;
+    // A sign-in can displace the person's oldest one.
+    matches!(
+        kind,
+        ClusterSsoEdited
+            | PersonSignedIn
+            | PersonSignedOut
+            | PersonGroupsChanged
+            | PersonAccessEnded
+    )
+}
+
+/// Reads a token as its holder may use it at `now`.
+fn usable(node: &Node, id: TokenId, now: Timestamp) -> Result<Option<Token>, TablesError> {
+    let view = node.view();
+    let Some(mut token) = view.get::<Token>(&key(id.0))? else { return Ok(None) };
+    Ok(limit_to_holder(&view, &mut token, now)?.then_some(token))
+}
+
 /// Cuts all uses of the token if it is no longer valid. Otherwise schedules their next check.
 fn check(node: &Node, uses: &Mutex<Uses>, id: TokenId, now: Timestamp) {
-    let token: Option<Token> = node.view().get(&key(id.0)).unwrap_or_else(|error| {
+    let token = usable(node, id, now).unwrap_or_else(|error| {
         tracing::error!(token = %id, %error, "failed to read a token, taking it for invalid");
         None
     });
     let valid_until = token.as_ref().and_then(|token| token.sessions_end(now));
-    let renewal = token.and_then(|token| token.renewal_due());
+    let renewal = token.as_ref().and_then(Token::renewal_due);
     let is_renewal_due = renewal.is_some_and(|due| due <= now);
     let renew_next = if is_renewal_due { Some(now.plus(RENEW_AGAIN_AFTER)) } else { renewal };
     let check_next = valid_until.map(|end| renew_next.unwrap_or(end).min(end));
@@ -149,9 +208,13 @@ fn check(node: &Node, uses: &Mutex<Uses>, id: TokenId, now: Timestamp) {
     let mut cut = Vec::new();
     {
         let Uses { by_token, by_due, .. } = &mut *lock(uses);
-        for (&(_, number), (due, peer)) in by_token.range_mut((id, 0)..=(id, u64::MAX)) {
+        for (&(_, number), Use { due, admission, peer }) in
+            by_token.range_mut((id, 0)..=(id, u64::MAX))
+        {
             by_due.remove(&(*due, id, number));
-            if let Some(until) = check_next {
+            if let Some(until) = check_next
+                && token.as_ref().is_some_and(|token| admission.holds_for(token))
+            {
                 is_in_use = true;
                 *due = until;
                 by_due.insert((until, id, number));

@@ -15,7 +15,7 @@ use crate::{
         caller::{Caller, unauthorized},
         denials::anonymous,
         peer::Peer,
-        token_uses::TokenUse,
+        token_uses::{Admission, TokenUse},
     },
     limits::request_classes::{RequestClass, hold},
     problem::Problem,
@@ -40,10 +40,9 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
         Problem::internal("the server has no record of this request's connection")
     })?;
     let Parts { headers, uri, method, .. } = request;
-    let token = match browser::session_key(headers) {
-        Some(key) => {
-            Some(browser::session_token(headers, uri, key, app.secrets.seal_key(), app.node.now())?)
-        }
+    let pass = browser::session_pass(headers, uri, app.secrets.seal_key(), app.node.now())?;
+    let token = match &pass {
+        Some(pass) => Some(pass.token),
         None => secret(headers, needs == Needs::Git).map(|secret| tokens::hash(&secret)),
     };
 
@@ -61,7 +60,13 @@ pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Pr
         Needs::Certificate => Usage::Renewal,
         _ => Usage::Other,
     };
-    prove(app, proof, usage, peer, || line(method, uri)).await
+    let sender = prove(app, proof, usage, peer, || line(method, uri)).await?;
+    if let Some(pass) = pass
+        && token_of(app, &sender)?.ended_sessions.contains(&pass.session())
+    {
+        return Err(browser::session_ended());
+    }
+    Ok(sender)
 }
 
 /// Returns the holder of the token that `proof` identifies. A refusal is recorded with the text
@@ -77,7 +82,11 @@ pub async fn prove(
     let mut finding = check()?;
     if matches!(
         finding,
-        Finding::Unknown | Finding::Denied(_, Denial::TokenExpired | Denial::CertificateExpired)
+        Finding::Unknown
+            | Finding::Denied(
+                _,
+                Denial::TokenExpired | Denial::CertificateExpired | Denial::AccessEnded
+            )
     ) {
         // The token may have just been created or renewed on another server. The future is boxed
         // because few requests get here.
@@ -130,6 +139,9 @@ fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
             format!("the token {id} of {holder}"),
             "ask an administrator for a new one, then run `swell login`",
         ),
+        Credential::SignIn { .. } => {
+            (format!("the sign-in of {}", holder.name), "run `swell login`")
+        }
         Credential::Key => (format!("the certificate {id} of {holder}"), JOIN_AGAIN),
         Credential::Join { .. } => {
             (format!("the join token {id}"), "`swell cluster token` makes another")
@@ -139,6 +151,12 @@ fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
     let renew = format!("ask an administrator to run `swell token renew {id}`");
     let join = "start the machine with --join and a token from `swell cluster token`";
     let (code, fault, hint) = match (denial, usage) {
+        (_, Usage::Other) if token.is_sign_in() => ("unauthorized", "has ended", replace),
+        (Denial::AccessEnded, _) => (
+            "unauthorized",
+            "is suspended, because the identity provider no longer confirms its holder",
+            "sign in through the provider, in the dashboard or with `swell login`",
+        ),
         (Denial::TokenRevoked, _) => ("unauthorized", "was revoked", replace),
         (Denial::TokenExpired, _) => ("unauthorized", "has expired", renew.as_str()),
         (Denial::CertificateExpired, _) => {
@@ -211,7 +229,15 @@ impl Authenticated {
                 RequestClass::Read | RequestClass::Change | RequestClass::Certificates
             );
         let token_use = is_long.then(|| {
-            (app.token_uses.begin(token, peer, rule.class.needs_majority()), Arc::clone(peer))
+            let seal_key = app.secrets.seal_key();
+            let pass =
+                browser::session_pass(request.headers(), request.uri(), seal_key, app.node.now());
+            let session = pass.ok().flatten().map(|pass| pass.session());
+            let admission = Admission { role: sender.role, session };
+            (
+                app.token_uses.begin(token, admission, peer, rule.class.needs_majority()),
+                Arc::clone(peer),
+            )
         });
         Some(Self {
             sender,

@@ -37,6 +37,7 @@ pub mod log_lines;
 pub mod logs;
 pub mod members;
 pub mod overview;
+pub mod people;
 pub mod permissions;
 pub mod pipelines;
 pub mod placements;
@@ -45,6 +46,7 @@ pub mod previews;
 pub mod protections;
 pub mod provenance;
 pub mod sign_in;
+pub mod single_sign_on;
 pub mod triggers;
 
 pub mod reconfigurations;

@@ -92,6 +92,6 @@ pub async fn to_agent(
 
 pub(super) fn encode(granted: &[Granted], values: Vec<SecretValue>) -> Result<Vec<u8>, Problem> {
     let by_name: AttemptSecrets =
-        granted.iter().map(|one| one.name.to_string()).zip(values).collect();
+        granted.iter().map(|one| one.id.name.to_string()).zip(values).collect();
     rmp_serde::to_vec(&by_name).map_err(Problem::internal)
 }

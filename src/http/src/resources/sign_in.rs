@@ -28,13 +28,20 @@ use swell_api::{
     access::token::{BrowserSessionView, SignIn, SignInLinkView},
     open::Open,
 };
-use swell_records::token::TokenAction;
-use swell_rules::token::proof::{Proof, Usage};
+use swell_records::{
+    person::PersonAction,
+    token::{Credential, Token, TokenAction},
+};
+use swell_rules::{
+    apply::dry_run,
+    token::proof::{Proof, Usage},
+};
 use swell_security::tokens;
 use swell_values::{
     digest::Digest,
-    principal::{Principal, Role},
-    units::{Millis, Timestamp},
+    ids::TokenId,
+    principal::{Origin, Principal, Role},
+    units::Millis,
 };
 use swell_wire::interfaces::Proposal;
 
@@ -72,6 +79,8 @@ pub async fn create_link(
         token: token_of(&app, &caller)?.hash,
         key,
         expires_at: app.node.now().plus(LINK_LIFETIME),
+        begun_at: app.node.now(),
+        owns_token: false,
     };
     Ok(Json(SignInLinkView {
         code: pass.seal(app.secrets.seal_key(), PassKind::Link)?,
@@ -100,7 +109,7 @@ pub async fn create_session(
         (None, Some(code)) => {
             let link = Pass::open(&code, seal_key, PassKind::Link, now)
                 .ok_or_else(|| bad_link("has expired, or is incomplete"))?;
-            (link.token, Some(link.key))
+            (link.token, Some(link.session()))
         }
         _ => {
             return Err(Problem::unprocessable(
@@ -110,10 +119,7 @@ pub async fn create_session(
         }
     };
 
-    let person = prove(&app, Proof::Secret(hash, peer.address), Usage::Other, &peer, || {
-        format!("POST {}", uri.path())
-    })
-    .await?;
+    let person = prove_token(&app, hash, &peer, &uri).await?;
     if !person.role.is_person() {
         let detail = format!("the token's role is {}, and only people can sign in", person.role);
         return Err(Problem::new(
@@ -126,17 +132,50 @@ pub async fn create_session(
 
     let token = token_of(&app, &person)?;
     if let Some(link) = link {
-        use_link(&app, link, TokenAction::RecordLinkUse { token: token.id() }, person.clone())
+        if token.ended_sessions.contains(&link) {
+            return Err(bad_link("has expired"));
+        }
+        use_link(&app, link.key, TokenAction::RecordLinkUse { token: token.id() }, person.clone())
             .await?;
     }
 
-    let end =
-        if person.role == Role::Viewer { Timestamp(u64::MAX) } else { now.plus(SESSION_LIFETIME) };
+    begin_session(&app, &headers, &uri, person, false)
+}
+
+/// Returns the holder of the token whose secret has `hash`.
+pub(super) async fn prove_token(
+    app: &App,
+    hash: Digest,
+    peer: &Peer,
+    uri: &Uri,
+) -> Result<Principal, Problem> {
+    prove(app, Proof::Secret(hash, peer.address), Usage::Other, peer, || {
+        format!("POST {}", uri.path())
+    })
+    .await
+}
+
+/// Answers with a new session for the token of `person`. A session that `owns_token` revokes the
+/// token when it is signed out.
+pub(super) fn begin_session(
+    app: &App,
+    headers: &HeaderMap,
+    uri: &Uri,
+    person: Principal,
+    owns_token: bool,
+) -> Result<Response, Problem> {
+    let now = app.node.now();
+    let token = token_of(app, &person)?;
+    let expires_at = match token.credential {
+        Credential::SignIn { ends_at } => ends_at,
+        _ if person.role == Role::Viewer => token.expires_at,
+        _ => token.expires_at.min(now.plus(SESSION_LIFETIME)),
+    };
+
     let (key, key_hash) = random_key()?;
-    let expires_at = token.expires_at.min(end);
-    let sealed =
-        Pass { token: hash, key: key_hash, expires_at }.seal(seal_key, PassKind::Session)?;
-    let cookie = browser::cookie(&headers, &uri, &sealed, expires_at.since(now).0 / 1000);
+    let pass = Pass { token: token.hash, key: key_hash, expires_at, begun_at: now, owns_token };
+    let sealed = pass.seal(app.secrets.seal_key(), PassKind::Session)?;
+    let cookie = browser::cookie(headers, uri, &sealed, expires_at.since(now).0 / 1000);
     let session = BrowserSessionView {
         key,
         role: Open::Known(person.role),
@@ -184,12 +223,52 @@ fn random_key() -> Result<(String, Digest), Problem> {
     Ok((key, hash))
 }
 
-/// Signs a browser out by deleting its cookie. If someone has copied both halves of the session,
-/// revoke its token instead.
+/// Signs a browser out. No server accepts the session afterward, even from someone who has copied
+/// it. This needs a majority of the servers.
 #[utoipa::path(
     delete, path = "/v1/browser-sessions", operation_id = "deleteBrowserSession", tag = "tokens",
     responses((status = NO_CONTENT)),
 )]
-pub async fn delete_session(uri: Uri, headers: HeaderMap) -> Response {
-    (StatusCode::NO_CONTENT, [(SET_COOKIE, browser::cookie(&headers, &uri, "", 0))]).into_response()
+pub async fn delete_session(
+    State(app): State<App>,
+    Extension(peer): Extension<Arc<Peer>>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let pass = browser::session_pass(&headers, &uri, app.secrets.seal_key(), app.node.now());
+    if let Ok(Some(pass)) = pass {
+        end_session(&app, &peer, &pass).await?;
+    }
+    Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, browser::cookie(&headers, &uri, "", 0))])
+        .into_response())
+}
+
+async fn end_session(app: &App, peer: &Peer, pass: &Pass) -> Result<(), Problem> {
+    app.token_freshness.wait(&app.node).await?;
+    let Some(token) = app.read_here(|view| Ok(Token::find(view, &pass.token)?))? else {
+        return Ok(());
+    };
+    if token.is_revoked || token.ended_sessions.contains(&pass.session()) {
+        return Ok(());
+    }
+
+    let session = if pass.owns_token { None } else { Some(pass.session()) };
+    propose_for(app, peer, token.hash, PersonAction::SignOut { token: token.id(), session }).await
+}
+
+/// Proposes an action on behalf of a verified sender, so that its events have the sender's address
+/// and token. The sender has no quota yet, so an action that would fail is not proposed.
+pub(super) async fn propose_for(
+    app: &App,
+    peer: &Peer,
+    token: Digest,
+    action: PersonAction,
+) -> Result<(), Problem> {
+    let origin = Origin { token: Some(TokenId::of(&token)), address: peer.address };
+    let proposal = Proposal::new(action, Principal::system("sign-in").with_origin(origin));
+    let action = proposal.action.clone();
+    let by = proposal.principal.clone();
+    app.read_latest(move |view| Ok(dry_run(view, action, by, None)?)).await?;
+    app.proposer.propose(proposal).await?;
+    Ok(())
 }

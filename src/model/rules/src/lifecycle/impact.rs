@@ -21,7 +21,10 @@ use swell_values::{
     subject::Subject,
 };
 
-use crate::{placement::AssignedInstances, secret::lifecycle::of_environment};
+use crate::{
+    placement::AssignedInstances,
+    secret::lifecycle::{of_environment, of_pipeline},
+};
 
 /// Maximum number of blockers that a rejection lists.
 const BLOCKERS_MAX: usize = 20;
@@ -143,6 +146,8 @@ pub fn consequences<T: ReadTables>(
         Action::Pipeline(PipelineAction::Rename { name, .. }) => found.data(name)?,
         Action::Pipeline(PipelineAction::Remove { name }) => {
             found.all.push(Consequence::HistoryDeleted(name.clone()));
+            let secrets = of_pipeline(tables, name)?.into_iter();
+            found.all.extend(secrets.map(|secret| Consequence::SecretDeleted(secret.id)));
             found.bound_data(deployments_of(tables, name)?)?;
             found.data(name)?;
         }
