@@ -39,16 +39,32 @@ pub fn review_view<T: ReadTables>(
         warnings.extend(sharing_warnings(tables, &environment)?);
     }
 
+    let mut settings = DifferenceView::between(&before.settings, &after.settings);
+    for change in &mut settings {
+        reveal_escapes(&mut change.to);
+    }
+
     Ok(ReviewView {
         release: ReleaseView::brief(release),
         stable: stable.as_ref().map(ReleaseView::brief),
         environment: environment.to_string(),
         origin: origin(tables, release, proven_ref)?,
         warnings,
-        settings: DifferenceView::between(&before.settings, &after.settings),
+        settings,
         secrets: DifferenceView::between(&before.secrets, &after.secrets),
         images: DifferenceView::between(&before.images, &after.images),
     })
+}
+
+/// Replaces control characters. Clients drop escape sequences, which would hide the text in them.
+fn reveal_escapes(value: &mut Value) {
+    let is_hidden = |c: char| c.is_control() && !c.is_ascii_whitespace();
+    match value {
+        Value::String(text) => *text = text.replace(is_hidden, "\u{fffd}"),
+        Value::Array(items) => items.iter_mut().for_each(reveal_escapes),
+        Value::Object(fields) => fields.values_mut().for_each(reveal_escapes),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
 }
 
 /// The stable release may change while a rollout waits.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use swell_pipeline_file::{EnvironmentSettings, Service, Task};
 use swell_values::{
     digest::Digest,
-    ids::{EnvironmentName, ReleaseId, SecretName, ServiceName},
+    ids::{EnvironmentName, ReleaseId, ServiceName},
+    secret::SecretId,
 };
 
 use super::{Release, release_key};
@@ -22,7 +23,7 @@ pub struct ReleaseContent {
     services: BTreeMap<ServiceName, Service>,
     tasks: BTreeMap<String, Task>,
     settings: EnvironmentSettings,
-    secrets: BTreeMap<SecretName, u32>,
+    secrets: BTreeMap<SecretId, u32>,
 }
 
 impl ReleaseContent {
