@@ -5,10 +5,10 @@ use clap::{Parser, Subcommand};
 use super::{
     commands::{
         act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy,
-        diff, domain, env, events, flag, fleet, forge, git_credential, git_remote, history, hold,
-        image, init, instances, login, logs, maintenance, pipeline, plan, preview, reconfigure,
-        repo, restart, rollback, run, secret, status, task, test_results, token, trigger, undeploy,
-        upgrade, validate, why,
+        diff, domain, env, events, flag, fleet, forge, git_credential, git_remote, grant, history,
+        hold, image, init, instances, login, logs, maintenance, pipeline, plan, preview,
+        reconfigure, repo, restart, rollback, run, secret, service_account, status, task, team,
+        test_results, token, trigger, undeploy, upgrade, validate, why,
     },
     globals::Globals,
     help,
@@ -161,6 +161,15 @@ pub enum Command {
     /// Manages secrets for builds, services and logins
     #[command(subcommand)]
     Secret(secret::SecretCommand),
+    /// Manages teams, which own repositories and pipelines
+    #[command(subcommand)]
+    Team(team::TeamCommand),
+    /// Manages the roles of people, groups and service accounts
+    #[command(subcommand)]
+    Grant(grant::GrantCommand),
+    /// Manages the identities of programs that work for a team
+    #[command(subcommand)]
+    ServiceAccount(service_account::ServiceAccountCommand),
     /// Manages tokens: one for each person, agent, runner and gateway
     #[command(subcommand)]
     Token(token::TokenCommand),

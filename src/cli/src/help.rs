@@ -18,7 +18,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Steer a rollout", &["preview", "approve", "promote", "pause", "resume"]),
     ("In an incident", &["why", "changes", "rollback", "abort", "hold", "override-freeze"]),
     ("Environments", &["env", "fleet", "domain", "cert", "maintenance"]),
-    ("Access", &["token", "secret", "whoami", "audit"]),
+    ("Access", &["team", "grant", "service-account", "token", "secret", "whoami", "audit"]),
     ("Cluster", &["cluster", "backup", "upgrade"]),
     ("Roles", &["server", "runner", "agent", "gateway"]),
     ("This program", &["config", "completion", "version"]),

@@ -255,8 +255,14 @@ impl App {
         guards: Guards,
         action: impl Into<Action>,
     ) -> Result<Outcome, Problem> {
+        let action = action.into();
+        // A retry gets its first answer, even if that request has ended the caller's permission.
+        if let Err(refusal) = self.authorize(&caller, &action).await {
+            return self.remembered(&guards).await?.ok_or(refusal);
+        }
+
         let proposal = Proposal {
-            action: action.into(),
+            action,
             principal: caller.0,
             idempotency_key: guards.idempotency_key,
             fingerprint: guards.fingerprint,
@@ -267,6 +273,20 @@ impl App {
         let proposed = self.proposer.propose(proposal).await;
         self.meters.record(begun.elapsed());
         Ok(proposed?)
+    }
+
+    /// Refuses a forbidden action before it causes work or takes space in the Raft log. The check
+    /// that counts is repeated when the command is applied.
+    pub async fn authorize(&self, caller: &Caller, action: &Action) -> Result<(), Problem> {
+        use swell_rules::authorization::check;
+
+        if self.read_here(|view| Ok(check(view, &caller.0, action)?)).is_ok() {
+            return Ok(());
+        }
+        // This server may not have seen the newest grants yet.
+        let principal = caller.0.clone();
+        let action = action.clone();
+        self.read_latest(move |view| Ok(check(view, &principal, &action)?)).await
     }
 
     /// Returns the outcome of an earlier request with the same `Idempotency-Key`. Handlers need

@@ -46,6 +46,8 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         | ("domains", "base_of" | "eab_secret")
         | ("rollouts", "from")
         | ("rotations", "secret")
+        | ("teams", "account" | "repository")
+        | (_, "team")
         | (
             _,
             "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted"

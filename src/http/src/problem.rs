@@ -147,6 +147,13 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::Archive(_)
         | Rejection::IdempotencyKeyReused => StatusCode::UNPROCESSABLE_ENTITY,
         Rejection::Protection(rejection) if rejection.is_about_person() => StatusCode::FORBIDDEN,
+        Rejection::Forbidden(_) => StatusCode::FORBIDDEN,
+        Rejection::Team(rejection) => match rejection.code() {
+            "team_not_allowed" => StatusCode::FORBIDDEN,
+            "not_found" => StatusCode::NOT_FOUND,
+            "invalid" => StatusCode::UNPROCESSABLE_ENTITY,
+            _ => StatusCode::CONFLICT,
+        },
         Rejection::RevisionChanged { .. } => StatusCode::PRECONDITION_FAILED,
         Rejection::SignIn(_) => StatusCode::FORBIDDEN,
         Rejection::ArtifactDeleted(_) => StatusCode::GONE,

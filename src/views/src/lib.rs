@@ -21,6 +21,7 @@ pub mod services;
 pub mod skipped_push;
 pub mod targets;
 pub mod task;
+pub mod team;
 mod tests;
 pub mod wait;
 pub mod why;

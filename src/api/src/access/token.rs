@@ -198,11 +198,14 @@ pub struct TokenFilter {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
-    /// Name of the person, or the name under which the agent, runner or gateway runs.
-    #[schema(pattern = "^[A-Za-z0-9._@+-]{1,64}$")]
+    /// Name of the person, service account (`TEAM/NAME`), agent, runner or gateway.
+    #[schema(pattern = "^([a-z0-9._-]{1,63}/)?[A-Za-z0-9._@+-]{1,64}$")]
     pub name: String,
     /// Role of its holder.
-    #[schema(value_type = String, pattern = "^(admin|developer|viewer|agent|gateway|runner)$")]
+    #[schema(
+        value_type = String,
+        pattern = "^(admin|developer|viewer|member|service|agent|gateway|runner)$"
+    )]
     pub role: Role,
     /// Time until the token expires, at most two years. Default: 90 days for people, a year for
     /// machines.

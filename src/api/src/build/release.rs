@@ -150,7 +150,7 @@ pub struct ImageView {
 }
 
 impl From<StoredImage> for ImageView {
-    fn from(StoredImage { image, names, imported_at }: StoredImage) -> Self {
+    fn from(StoredImage { image, names, imported_at, .. }: StoredImage) -> Self {
         Self {
             digest: image.digest.to_string(),
             names: names.iter().map(ToString::to_string).collect(),

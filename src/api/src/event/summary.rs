@@ -167,6 +167,19 @@ pub fn summary(event: &Event) -> String {
         }
         EventKind::ServerPromoted => format!("Server {} became a voter", data(DataKey::Server)),
         EventKind::ServerRemoved => format!("Server {} was removed", data(DataKey::Server)),
+        EventKind::GrantAdded => {
+            format!("{} got the role {} on {subject}", data(DataKey::Holder), data(DataKey::Role))
+        }
+        EventKind::GrantRemoved => {
+            format!("{} lost the role {} on {subject}", data(DataKey::Holder), data(DataKey::Role))
+        }
+        EventKind::ServiceAccountCreated => {
+            format!("Service account {} was created", data(DataKey::Holder))
+        }
+        EventKind::ServiceAccountRemoved => {
+            format!("Service account {} was removed", data(DataKey::Holder))
+        }
+        EventKind::OwnershipTransferred => format!("The {noun} {name} now belongs to team {to}"),
         EventKind::TokenCreated => format!("A token was created for {}", data(DataKey::Holder)),
         EventKind::TokenRevoked => format!("A token of {} was revoked", data(DataKey::Holder)),
         EventKind::TokenLinkUsed => format!("{} signed in with a link", data(DataKey::Holder)),

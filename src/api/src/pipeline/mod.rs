@@ -14,7 +14,7 @@ use swell_records::{
     trigger::Trigger,
 };
 use swell_values::{
-    ids::{PipelineName, RepositoryName, SecretName},
+    ids::{PipelineName, RepositoryName, SecretName, TeamName},
     units::Millis,
 };
 use utoipa::ToSchema;
@@ -41,6 +41,9 @@ pub enum SourceView {
 pub struct PipelineView {
     /// Name of the pipeline.
     pub name: String,
+    /// Team that owns it.
+    #[serde(default)]
+    pub team: String,
     /// Repository that the pipeline's commits come from.
     #[schema(value_type = SourceView)]
     pub source: Open<SourceView>,
@@ -83,6 +86,7 @@ impl From<Pipeline> for PipelineView {
             scheduling: SchedulingView::of(&pipeline),
             newest_release: pipeline.newest_release().map(|id| id.to_string()),
             name: pipeline.name.to_string(),
+            team: TeamName::default().to_string(),
             source: Open::Known(match pipeline.source {
                 Source::Hosted(name) => SourceView::Hosted(name.to_string()),
                 Source::Remote(url) => SourceView::Remote(url),
@@ -126,6 +130,9 @@ pub struct RefView {
 pub struct RepositoryView {
     /// Name of the repository.
     pub name: String,
+    /// Team that owns it.
+    #[serde(default)]
+    pub team: String,
     /// URL path on this server that git pushes to and fetches from.
     pub path: String,
     /// Name of the branch that a clone checks out.
@@ -156,6 +163,7 @@ impl RepositoryView {
         Self {
             path: format!("/git/{}", repository.name),
             name: repository.name.to_string(),
+            team: TeamName::default().to_string(),
             default_branch: repository.default_branch,
             created_at: repository.created_at.0,
             protected: repository.protected.into_iter().collect(),
@@ -253,6 +261,9 @@ pub struct CreatePipeline {
     /// Name of the pipeline.
     #[schema(value_type = String)]
     pub name: PipelineName,
+    /// Team that owns it. Default: that of its hosted repository, or the caller's only team.
+    #[schema(value_type = Option<String>)]
+    pub team: Option<TeamName>,
     /// Repository that its commits come from.
     #[schema(value_type = SourceView)]
     pub source: Source,
@@ -304,6 +315,9 @@ pub struct CreateRepository {
     /// Name of the repository.
     #[schema(value_type = String)]
     pub name: RepositoryName,
+    /// Team that owns it. Default: the caller's only team.
+    #[schema(value_type = Option<String>)]
+    pub team: Option<TeamName>,
     /// Default branch. Default: `main`.
     #[serde(default = "main_branch")]
     pub default_branch: String,

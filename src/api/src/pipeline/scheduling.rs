@@ -81,17 +81,6 @@ pub struct EditScheduling {
 }
 
 impl EditScheduling {
-    /// Whether the edit requires an admin. It does if it affects other pipelines' builds, or which
-    /// runners receive this pipeline's secrets.
-    pub fn needs_admin(&self) -> bool {
-        let has_seconds =
-            self.cron.as_ref().is_some_and(|cron| cron.expression.split_whitespace().count() > 5);
-        has_seconds
-            || self.hotfix.is_some()
-            || self.background.is_some()
-            || self.runner_labels.is_some()
-    }
-
     /// Validates the cron expression, which the model cannot do, and converts the edit to the
     /// model's type.
     pub fn checked(self) -> Result<Box<SchedulingEdit>, CronError> {

@@ -51,6 +51,7 @@ pub mod flag;
 pub mod fleet;
 pub mod forge;
 pub mod gateway;
+pub mod grant;
 pub mod image;
 mod members;
 pub mod pipeline;
@@ -59,8 +60,10 @@ pub mod provenance;
 pub mod repo;
 pub mod runner;
 pub mod secret;
+pub mod service_account;
 mod source_access;
 pub mod task;
+pub mod team;
 pub mod token;
 pub mod trigger;
 

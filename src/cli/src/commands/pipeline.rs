@@ -67,6 +67,9 @@ pub struct CreateArgs {
     /// Build every push, even if a newer one of the same branch is queued
     #[arg(long)]
     pub no_supersede: bool,
+    /// Team that owns the pipeline [default: that of --repo, or your only team]
+    #[arg(long, value_name = "NAME")]
+    pub team: Option<String>,
     #[command(flatten)]
     pub retention: RetentionArgs,
 }
@@ -138,6 +141,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<Exit> {
     };
     let request = CreatePipeline {
         name: parse(&args.name)?,
+        team: parse_optional(args.team)?,
         source,
         file: args.file,
         concurrency: args.concurrency,
@@ -216,6 +220,7 @@ fn source(source: &Open<SourceView>) -> String {
 fn text(context: &Context, pipeline: &PipelineView) -> String {
     info([
         ("pipeline", pipeline.name.clone()),
+        ("team", super::team::unless_default(&pipeline.team)),
         ("source", source(&pipeline.source)),
         (
             "logins",

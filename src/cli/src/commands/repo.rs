@@ -8,7 +8,7 @@ use crate::{
     failure::{Exit, Result},
     follow::short_ref,
     human,
-    input::parse,
+    input::{parse, parse_optional},
     output::{info, table},
 };
 use swell_api::pipeline::{
@@ -26,6 +26,9 @@ pub enum RepoCommand {
         /// Name of the branch that a clone checks out
         #[arg(long, default_value = "main", value_name = "NAME")]
         default_branch: String,
+        /// Team that owns the repository [default: your only team]
+        #[arg(long, value_name = "NAME")]
+        team: Option<String>,
     },
     /// Changes the default branch of a hosted repository
     Edit {
@@ -44,7 +47,7 @@ pub enum RepoCommand {
     /// Protects branches from force pushes and deletion; the default branch is protected from the
     /// start
     Protect(ProtectionArgs),
-    /// Allows force pushes and deletion of branches again; requires an administrator
+    /// Allows force pushes and deletion of branches again; requires an owner
     Unprotect(ProtectionArgs),
     /// Lists hosted repositories
     Ls,
@@ -78,8 +81,8 @@ fn protected(patterns: &[String]) -> String {
 /// Runs `swell repo`.
 pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
     match command {
-        RepoCommand::Create { name, default_branch } => {
-            create(context, &name, &default_branch).await?
+        RepoCommand::Create { name, default_branch, team } => {
+            create(context, &name, &default_branch, team).await?
         }
         RepoCommand::Edit { name, default_branch, flags } => {
             let request = api::edit_repository(&name, &EditRepository { default_branch });
@@ -103,15 +106,27 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn create(context: &Context, name: &str, default_branch: &str) -> Result<()> {
+async fn create(
+    context: &Context,
+    name: &str,
+    default_branch: &str,
+    team: Option<String>,
+) -> Result<()> {
     let client = context.client()?;
-    let request =
-        CreateRepository { name: parse(name)?, default_branch: default_branch.to_owned() };
+    let request = CreateRepository {
+        name: parse(name)?,
+        default_branch: default_branch.to_owned(),
+        team: parse_optional(team)?,
+    };
     let Answer { view: repository, value } = client.send(api::create_repository(&request)).await?;
     let addr = client.addr();
     let path = repository.path.clone();
     context.output.result(&value, || {
-        info([("repository", repository.name), ("address", format!("{addr}{path}"))])
+        info([
+            ("repository", repository.name),
+            ("team", super::team::unless_default(&repository.team)),
+            ("address", format!("{addr}{path}")),
+        ])
     })?;
 
     let url = if client.has_several_servers() {
@@ -156,6 +171,7 @@ async fn show(context: &Context, name: &str) -> Result<()> {
     context.output.result(&value, || {
         let shown = info([
             ("repository", repository.name),
+            ("team", super::team::unless_default(&repository.team)),
             ("address", format!("{}{}", client.addr(), repository.path)),
             ("default branch", repository.default_branch),
             ("protected", protected(&repository.protected)),

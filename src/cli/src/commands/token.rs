@@ -50,9 +50,10 @@ pub enum TokenCommand {
 /// Options of `swell token create`
 #[derive(Debug, clap::Args)]
 pub struct CreateArgs {
-    /// Name of the person, or the name under which the agent, runner or gateway runs
+    /// Name of the person, service account (TEAM/NAME), agent, runner or gateway
     pub name: String,
-    /// Role of the holder: admin, developer, viewer, agent, runner or gateway
+    /// Role of the holder: admin, developer or viewer (of the default team), member (only what
+    /// grants give), service, agent, runner or gateway
     #[arg(long, value_name = "ROLE")]
     pub role: Role,
     /// Time until the token expires, at most 730d [default: 90d for people, 365d for machines]

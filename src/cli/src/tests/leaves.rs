@@ -155,6 +155,9 @@ pub fn fine(seen: &Seen) -> Reply {
             json!({ "items": [{ "environment": "production", "pipeline": "shop" }] })
         }
         ("GET", ["v1", "environments"]) => one("production"),
+        ("GET", ["v1", "teams"]) => one("pay"),
+        ("GET", ["v1", "grants"]) => json!({ "items": [{ "grantee": "ada" }], "next": null }),
+        (_, ["v1", "grants", "revoke"]) => return Reply::Json(204, Value::Null),
         ("GET", ["v1", "forges"]) => one("hub"),
         ("GET", ["v1", "targets" | "pipelines" | "repositories"]) => one("shop"),
         ("DELETE", ["v1", "environments" | "pipelines" | "repositories" | "targets", _]) => {
@@ -250,6 +253,18 @@ const RUNS: &[&[&str]] = &[
     &["secret", "rotate", "db", "--vault", "secret/data/shop#password"],
     &["secret", "revoke", "db", "1"],
     &["secret", "rm", "db", "--yes"],
+    &["team", "create", "pay", "--owner", "ada", "-e", "production"],
+    &["team", "ls"],
+    &["team", "show", "pay"],
+    &["team", "allow", "pay", "--domain", "pay.example.com"],
+    &["team", "deny", "pay", "--all-envs"],
+    &["team", "transfer", "pay", "--pipeline", "shop"],
+    &["team", "rm", "pay"],
+    &["grant", "add", "group:sre", "operator", "--team", "pay", "-e", "production"],
+    &["grant", "ls"],
+    &["grant", "rm", "ada", "--pipeline", "shop"],
+    &["service-account", "create", "pay/ci", "--role", "developer"],
+    &["service-account", "rm", "pay/ci"],
     &["token", "create", "web-1", "--role", "agent", "--label", "role=web"],
     &["token", "ls", "--state", "expiring"],
     &["token", "renew", "ada", "--lifetime", "30d"],

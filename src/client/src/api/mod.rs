@@ -15,6 +15,7 @@ mod releases;
 mod rollouts;
 mod status;
 mod tasks;
+mod teams;
 
 pub use access::{
     create_join_token, create_sign_in_link, create_token, get_identity, get_secret, get_token,
@@ -68,6 +69,10 @@ pub use status::{
 };
 pub use tasks::{
     cancel_task, create_task, get_task, get_task_output, resolve_task, send_task_input,
+};
+pub use teams::{
+    add_grant, create_service_account, create_team, edit_team, get_team, list_grants, list_teams,
+    remove_service_account, remove_team, revoke_grant, transfer_to_team,
 };
 
 #[cfg(test)]

@@ -23,12 +23,16 @@ use swell_api::{
 };
 use swell_artifacts::image::{self as transfer, ImageError};
 use swell_records::{
-    image::{ImageAction, StoredImage, find, find_stored},
+    image::{ImageAction, StoredImage, find_stored},
     rejection::Rejection,
     secret::Purpose,
     tables::{Key, key},
 };
 use swell_rules::build::assignment::assigned_build;
+use swell_rules::{
+    access::{Permission, Resource, Rights, team_of_image_name},
+    ownership,
+};
 use swell_values::{
     digest::Digest,
     ids::BuildId,
@@ -86,6 +90,7 @@ pub async fn import(
     Params(query): Params<ImageQuery>,
     body: axum::body::Body,
 ) -> Result<Json<ImageView>, Problem> {
+    check_import(&app, &caller, query.image.clone(), None).await?;
     let imported = transfer::import(
         Arc::clone(&app.content),
         incoming(&app, body),
@@ -110,6 +115,9 @@ pub async fn pull(
     At(reference): At<ImageName>,
     Params(query): Params<ImageQuery>,
 ) -> Result<Json<ImageView>, Problem> {
+    let name = query.image.clone().unwrap_or_else(|| reference.clone());
+    check_import(&app, &caller, Some(name.clone()), Some(reference.clone())).await?;
+
     let host = reference.as_str().split('/').next().unwrap_or_default();
     let Some(registry) = app.options.registries.iter().find(|registry| registry.host == host)
     else {
@@ -129,7 +137,34 @@ pub async fn pull(
     let image =
         transfer::pull(&*app.content, registry, login, &reference, requested_architecture(&query))
             .await?;
-    record(&app, caller, guards, query.image.unwrap_or(reference), image).await
+    record(&app, caller, guards, name, image).await
+}
+
+/// Refuses an import before any layer is stored. Without a `name`, the file could choose any. A
+/// pull uses the site's login, so a team may pull only from its own sources.
+async fn check_import(
+    app: &App,
+    caller: &Caller,
+    name: Option<ImageName>,
+    pulled: Option<ImageName>,
+) -> Result<(), Problem> {
+    let principal = caller.0.clone();
+    let name = name.map(|name| name.to_string()).unwrap_or_default();
+    app.read_latest(move |view| {
+        let rights = Rights::load(view, &principal)?;
+        let Some(team) = team_of_image_name(view, &name)? else {
+            return Ok(rights.check(view, Permission::ManageImages, &Resource::Site)?);
+        };
+        rights.check(view, Permission::ManageImages, &Resource::Team(team.clone()))?;
+
+        if let Some(reference) = pulled
+            && !rights.is_administrator()
+        {
+            ownership::check_source(&ownership::team(view, &team)?, reference.as_str())?;
+        }
+        Ok(())
+    })
+    .await
 }
 
 async fn record(
@@ -162,7 +197,7 @@ pub async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Returns an image to a runner, or null if it does not exist. Any commit may use any image.
+/// Returns an image to a runner, or null if it does not exist or is only for other teams.
 pub async fn of_attempt(
     State(app): State<App>,
     caller: Caller,
@@ -196,8 +231,8 @@ async fn find_for(
 ) -> Result<Option<Image>, Problem> {
     let runner = runner_of(&caller.0)?;
     app.read_latest(move |view| {
-        assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;
-        Ok(find(view, &name)?)
+        let build = assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;
+        Ok(ownership::image_for(view, &build.pipeline, &name)?)
     })
     .await
 }

@@ -7,7 +7,7 @@ use axum::{
     Json,
     extract::{FromRequestParts, State},
 };
-use hyper::{StatusCode, http::request::Parts};
+use hyper::http::request::Parts;
 
 use crate::{
     app::{Answer, App},
@@ -36,7 +36,6 @@ use swell_rules::{
 };
 use swell_values::{
     ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},
-    principal::Role,
     subject::Subject,
 };
 use swell_views::targets::target_set;
@@ -101,10 +100,6 @@ impl Change {
 
 fn parsed<N: FromStr<Err = IdError>>(name: &str) -> Result<N, Problem> {
     N::from_str(name).map_err(|error| Problem::invalid(error.to_string(), "correct the name"))
-}
-
-fn forbidden(detail: &str) -> Problem {
-    Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "ask an admin")
 }
 
 /// Changes the selector or the policy of an environment. Services start immediately on targets that
@@ -208,26 +203,11 @@ pub async fn edit_pipeline(
         retention_history,
     } = edit;
 
-    // These settings decide whose code runs with the pipeline's data and grants.
-    if (source.is_some() || file.is_some()) && change.caller.0.role != Role::Admin {
-        return Err(forbidden("only an admin may change the source or the file of a pipeline"));
-    }
-
     let access =
         Box::new(SourceAccessEdit { login, logout, submodule_repositories: submodule_repos });
-    if *access != SourceAccessEdit::default() && change.caller.0.role != Role::Admin {
-        return Err(forbidden(
-            "only an admin may change which private repositories a pipeline reads",
-        ));
-    }
 
     check_access_edit(&access)?;
     let scheduling = scheduling.unwrap_or_default();
-    if scheduling.needs_admin() && change.caller.0.role != Role::Admin {
-        return Err(forbidden(
-            "only an admin may change the priorities or the runner labels of a pipeline, or schedule by the second",
-        ));
-    }
 
     let hint = "write minute, hour, day, month and weekday, such as `30 2 * * MON-FRI`, and a zone such as `Europe/Berlin`";
     let scheduling =
@@ -320,9 +300,6 @@ pub async fn drain_target(
     At(name): At<TargetName>,
     Body(DrainTarget { why, allow_outage }): Body<DrainTarget>,
 ) -> Impact {
-    if change.caller.0.role == Role::Agent && change.caller.0.name != name.as_str() {
-        return Err(forbidden("an agent may drain only its own target"));
-    }
     change.make(FleetAction::Drain { name, why, allow_outage }).await
 }
 

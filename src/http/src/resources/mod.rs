@@ -49,6 +49,7 @@ pub mod sign_in;
 pub mod single_sign_on;
 pub mod triggers;
 
+pub mod grants;
 pub mod reconfigurations;
 pub mod releases;
 pub mod repositories;
@@ -63,6 +64,7 @@ pub mod sessions;
 pub mod targets;
 pub mod task_attempts;
 pub mod tasks;
+pub mod teams;
 pub mod test_results;
 pub mod tokens;
 pub mod why;

@@ -19,7 +19,7 @@ use swell_records::{
     tables::{Key, ReadTables as _, key},
 };
 use swell_values::{ids::PipelineName, subject::Subject};
-use swell_views::skipped_push::skipped_pushes;
+use swell_views::{skipped_push::skipped_pushes, team::pipeline_view};
 
 /// Lists pipelines by name.
 #[utoipa::path(
@@ -39,7 +39,8 @@ pub async fn list(
         let (pipelines, last) = page::collect_visible(view, scan, limit, |one: &Pipeline| {
             rights.sees_pipeline(view, &one.name)
         })?;
-        let items = pipelines.into_iter().map(PipelineView::from).collect();
+        let items = pipelines.into_iter().map(|one| pipeline_view(view, one));
+        let items = items.collect::<Result<_, _>>()?;
         Ok(Json(Page {
             items,
             next: last.map(|last| last.name.to_string()),
@@ -73,7 +74,7 @@ fn shown(app: &App, name: PipelineName) -> Result<Answer<PipelineView>, Problem>
             .map(|failure| failure.why);
         Ok(Answer::read(
             view,
-            PipelineView { skipped_pushes, failure, ..pipeline.into() },
+            PipelineView { skipped_pushes, failure, ..pipeline_view(view, pipeline)? },
             Some(revision),
         ))
     })
@@ -92,6 +93,7 @@ pub async fn create(
     Body(wanted): Body<CreatePipeline>,
 ) -> Result<Answer<PipelineView>, Problem> {
     let CreatePipeline {
+        team,
         name,
         source,
         file,
@@ -103,6 +105,7 @@ pub async fn create(
     } = wanted;
 
     app.commits.check_source(&source)?;
+    let team = super::teams::chosen(&app, &caller, team, Some(source.clone())).await?;
     let default = Retention::default();
     let retention = Retention {
         releases: retention_releases.unwrap_or(default.releases),
@@ -116,7 +119,7 @@ pub async fn create(
         concurrency,
         supersede,
         retention,
-        team: None,
+        team: Some(team),
     };
 
     let outcome = app.propose(caller, guards, action).await?;

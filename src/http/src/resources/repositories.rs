@@ -18,6 +18,7 @@ use swell_records::{
     tables::{Key, ReadTables, Scan, key},
 };
 use swell_values::{ids::RepositoryName, subject::Subject};
+use swell_views::team::repository_view;
 
 /// Maximum number of refs that are shown with a repository.
 const REFS_SHOWN_MAX: usize = 1000;
@@ -43,8 +44,8 @@ pub async fn list(
         })?;
         let items = repositories
             .into_iter()
-            .map(|repository| RepositoryView::new(repository, Vec::new()))
-            .collect();
+            .map(|repository| repository_view(view, repository, Vec::new()))
+            .collect::<Result<_, _>>()?;
         Ok(Json(Page {
             items,
             next: last.map(|last| last.name.to_string()),
@@ -72,7 +73,7 @@ async fn shown(app: &App, name: RepositoryName) -> Result<Answer<RepositoryView>
         let repository: Repository =
             existing(view, &key(name.as_str()), || Subject::Repository(name.clone()))?;
         let refs: Vec<Ref> = view.scan(&Scan::prefix(key(name.as_str())), REFS_SHOWN_MAX)?;
-        Ok(Answer::read(view, RepositoryView::new(repository, refs), None))
+        Ok(Answer::read(view, repository_view(view, repository, refs)?, None))
     })
     .await
 }
@@ -127,12 +128,13 @@ pub async fn create(
     guards: Guards,
     Body(wanted): Body<CreateRepository>,
 ) -> Result<Answer<RepositoryView>, Problem> {
-    let CreateRepository { name, default_branch } = wanted;
+    let CreateRepository { name, default_branch, team } = wanted;
+    let team = Some(super::teams::chosen(&app, &caller, team, None).await?);
     let outcome = app
         .propose(
             caller,
             guards,
-            RepositoryAction::Create { name: name.clone(), default_branch, team: None },
+            RepositoryAction::Create { name: name.clone(), default_branch, team },
         )
         .await?;
     let location = format!("/v1/repositories/{name}");

@@ -8,7 +8,7 @@ use hyper::StatusCode;
 
 use crate::{
     app::{Answer, App, existing},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
@@ -23,6 +23,7 @@ use swell_records::{
     tables::{Key, ReadTables, key},
     token::{Grant, TargetGrant, Token, TokenAction, TokenByName, default_lifetime},
 };
+use swell_rules::access::{Permission, Resource};
 use swell_security::tokens;
 use swell_values::{
     ids::{EnvironmentName, TokenId},
@@ -32,19 +33,23 @@ use swell_values::{
 };
 
 /// Lists tokens by the names of their holders. Expired and revoked tokens are kept for at least 30
-/// days.
+/// days. A team's owner must name one of its service accounts as `holder`.
 #[utoipa::path(
     get, path = "/v1/tokens", operation_id = "listTokens", tag = "tokens",
     params(TokenFilter), responses((status = OK, body = Page<TokenView>)),
 )]
 pub async fn list(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     Params(query): Params<TokenFilter>,
 ) -> Result<Json<Page<TokenView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Cursor> = page::cursor(&query.cursor)?;
     let now = app.node.now();
     app.read(move |view| {
+        let holder = Resource::of_holder(query.holder.as_deref().unwrap_or_default());
+        rights.check(view, Permission::ManageMembers, &holder)?;
+
         let scan = page::scan(
             query.holder.as_deref().map_or_else(Key::all, key),
             after.map(|cursor| cursor.0),
@@ -167,8 +172,16 @@ pub(super) fn created(
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(id): At<TokenId>,
 ) -> Result<Answer<TokenView>, Problem> {
+    app.read_here(|view| {
+        let token: Token = existing(view, &key(id.0), || Subject::Token(id))?;
+        if rights.allows(view, Permission::ManageMembers, &Resource::of_token(&token.grant))? {
+            return Ok(());
+        }
+        Err(Rejection::NotFound(Subject::Token(id)).into())
+    })?;
     shown(&app, id, None)
 }
 

@@ -1,7 +1,6 @@
 //! `/v1/pipelines/{name}/trigger`: how a pipeline follows a remote repository.
 
 use axum::extract::State;
-use hyper::StatusCode;
 
 use crate::{
     app::{Answer, App, existing},
@@ -57,23 +56,6 @@ pub async fn set(
 ) -> Result<Answer<TriggerView>, Problem> {
     let SetTrigger { poll, hook_secret, forks } = wanted;
     let settings = TriggerSettings { poll, hook_secret, forks };
-    let by_name = key(name.as_str());
-    let before: Option<Trigger> = app.read_latest(move |view| Ok(view.get(&by_name)?)).await?;
-
-    // Checked here in order to return 403. `apply` checks again, because an admin may turn forks
-    // off meanwhile.
-    if !settings
-        .may_replace(&before.map(|before| before.settings).unwrap_or_default(), caller.0.role)
-    {
-        let detail = "only an admin may enable builds of forks, because they run untrusted code";
-        return Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "forbidden",
-            detail,
-            "ask an admin to turn on forks",
-        ));
-    }
-
     if let Some(secret) = &settings.hook_secret {
         app.secrets.open(secret, Purpose::Webhook { pipeline: name.clone() }).await?;
     }

@@ -44,6 +44,7 @@ use swell_values::{
     digest::Digest,
     event_seq::EventSeq,
     ids::{BuildId, GatewayId, RolloutId},
+    principal::Role,
     service::ServedServices,
     testing::name,
     units::{ByteSize, Millis, Timestamp},

@@ -67,7 +67,9 @@
                 <Status state={build.state} label={build.state === "ready-to-deploy" ? "Passed" : undefined} />
                 <span class="muted small truncate">{build.id} · <Time at={build.ended_at ?? build.created_at} /></span>
               </span>
-              <span class="commit small"><CommitLine pipeline={name} id={build.commit} claimed={build.cause === "import"} author={false} /></span>
+              <span class="commit small">
+                <CommitLine pipeline={name} id={build.commit} claimed={build.cause === "import"} author={false} />
+              </span>
             </a>
           {:else}
             <span class="muted">No build yet</span>

@@ -43,10 +43,12 @@ impl Resource {
 
     /// What a token belongs to: the team of its service account, or else the site.
     pub fn of_token(grant: &token::Grant) -> Self {
-        match grant.name.parse::<ServiceAccountId>() {
-            Ok(id) if grant.role == Role::Service => Self::Team(id.team),
-            _ => Self::Site,
-        }
+        if grant.role == Role::Service { Self::of_holder(&grant.name) } else { Self::Site }
+    }
+
+    /// What the tokens with this holder's name belong to.
+    pub fn of_holder(name: &str) -> Self {
+        name.parse().map_or(Self::Site, |id: ServiceAccountId| Self::Team(id.team))
     }
 
     /// The subject that a refusal names.

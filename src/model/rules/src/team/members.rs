@@ -62,8 +62,19 @@ pub(super) fn revoke<T: Tables>(
     scope: &Scope,
     role: Option<TeamRole>,
 ) -> Result<Subject, RuleError> {
-    let mut ended = Grant::on(context.tables, scope)?;
-    ended.retain(|grant| grant.grantee == *grantee && role.is_none_or(|role| role == grant.role));
+    let mut ended = Vec::new();
+    for grant in Grant::held_by(context.tables, grantee)? {
+        let is_meant = match (scope, &grant.scope, role) {
+            // Someone who leaves a team keeps no role on its pipelines.
+            (Scope::Team(team), Scope::Pipeline(pipeline), None) => {
+                ownership::team_of(context.tables, pipeline)?.name == *team
+            }
+            _ => grant.scope == *scope && role.is_none_or(|role| role == grant.role),
+        };
+        if is_meant {
+            ended.push(grant);
+        }
+    }
     if ended.is_empty() {
         let grantee = grantee.clone();
         return Err(TeamRejection::NoGrant { grantee, scope: scope.subject() }.into());
