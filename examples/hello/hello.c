@@ -141,6 +141,13 @@ static void handle(struct connection *c, size_t head_len) {
         char body[512];
         snprintf(body, sizeof body, "hello %s from %.200s/%d\n", VERSION, instance && *instance ? instance : host_name, (int)getpid());
         answer(c, 200, "OK", body, head_only);
+    } else if (strcmp(path, "/checkout") == 0) {
+#ifdef NO_TAX
+        fprintf(stderr, "error: no tax rate for the region of order %lld\n", now_ms() % 10000);
+        answer(c, 500, "Internal Server Error", "no price for you\n", head_only);
+#else
+        answer(c, 200, "OK", "hello " VERSION " from the checkout\n", head_only);
+#endif
     } else if (strcmp(path, "/break") == 0) {
         unwell = 1;
         fprintf(stderr, "error: lost the connection to the ledger\n");

@@ -10,6 +10,7 @@ mod bucket;
 mod build_limits;
 mod caches;
 mod canary;
+mod causes;
 mod changes;
 mod chaos;
 mod client;

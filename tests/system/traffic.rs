@@ -42,6 +42,16 @@ impl Traffic {
 
     /// Like `start`, but each user cycles through `hosts`.
     pub fn start_on_all(gateway: SocketAddr, hosts: &[String], users: usize) -> Self {
+        Self::start_at(gateway, hosts, "/", users)
+    }
+
+    /// Like `start_on_all`, but the users request `path`.
+    pub fn start_at(
+        gateway: SocketAddr,
+        hosts: &[String],
+        path: &'static str,
+        users: usize,
+    ) -> Self {
         let met = Arc::new(Mutex::new(Met::default()));
         let stop = Arc::new(AtomicBool::new(false));
         let threads = (0..users).map(|user| {
@@ -54,7 +64,7 @@ impl Traffic {
                         return;
                     }
                     let began = jiff::Timestamp::now();
-                    let asked = ask(gateway, host, "/");
+                    let asked = ask(gateway, host, path);
                     let mut met = met.lock().unwrap();
                     match asked {
                         Ok((200, page)) => {

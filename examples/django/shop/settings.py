@@ -9,3 +9,11 @@ MIDDLEWARE = ["django.middleware.common.CommonMiddleware", "django.middleware.cs
 
 # The gateway ends HTTPS, and replaces this header if a client sends it.
 SECURE_PROXY_SSL_HEADER = ("HTTP_X_FORWARDED_PROTO", "https")
+
+# With DEBUG = False, Django prints no traceback unless a handler asks for it.
+LOGGING = {
+    "version": 1,
+    "disable_existing_loggers": False,
+    "handlers": {"stderr": {"class": "logging.StreamHandler"}},
+    "root": {"handlers": ["stderr"], "level": "WARNING"},
+}

@@ -27,7 +27,7 @@ use crate::{
     },
     rollouts::{
         attachments::AttachmentsTask, calendar::CalendarTask,
-        failing_requests::FailingRequestsTask, instances::InstancesTask,
+        failing_requests::FailingRequestsTask, instances::InstancesTask, new_errors::NewErrorsTask,
         rollout::RolloutReconciler,
     },
 };
@@ -50,6 +50,7 @@ pub(crate) enum Controller {
     Bundles,
     FailingRequests,
     Instances,
+    NewErrors,
     Calendar,
     Attachments,
     Certificates,
@@ -79,6 +80,7 @@ impl Controller {
             | Controller::Bundles
             | Controller::FailingRequests
             | Controller::Instances
+            | Controller::NewErrors
             | Controller::Calendar
             | Controller::Attachments
             | Controller::Certificates
@@ -142,6 +144,10 @@ impl Controller {
             }
             Controller::Instances => {
                 reconciler::spawn(Periodic::new(InstancesTask::default()), context, supervisor)
+                    .await
+            }
+            Controller::NewErrors => {
+                reconciler::spawn(Periodic::new(NewErrorsTask::default()), context, supervisor)
                     .await
             }
             Controller::Attachments => {

@@ -422,6 +422,7 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::Bundles,
         Controller::FailingRequests,
         Controller::Instances,
+        Controller::NewErrors,
         Controller::Calendar,
         Controller::Attachments,
         Controller::Certificates,

@@ -200,6 +200,16 @@ pub struct Report {
 }
 
 impl Report {
+    /// The requests that reached `arm`, including those that decisions ignore.
+    pub fn all_requests(&self, arm: Arm) -> u64 {
+        let totals = match arm {
+            Arm::New => &self.new,
+            Arm::Paired => &self.paired,
+            Arm::Rest => &self.rest,
+        };
+        totals.unweighted().requests
+    }
+
     /// Adds the report of another gateway. The order matters only for which routes are kept, if
     /// there are too many. A report that is merged twice counts twice.
     pub fn merge(&mut self, other: &Self) {

@@ -14,6 +14,7 @@ pub mod open;
 pub mod page;
 pub mod pipeline;
 pub mod problem;
+pub mod processes;
 pub mod reason;
 pub mod request;
 pub mod rollout;

@@ -385,6 +385,7 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
             compared.old,
             targets(old)
         ),
+        Evidence::Process(found) => crate::processes::sentence(found, &compared.new),
         Evidence::Maintenance => judgment::MAINTENANCE.to_owned(),
         Evidence::TimedOutUnderLoad { failed } => format!(
             "probes timed out on {} under the full traffic, which may be overload",
@@ -515,6 +516,7 @@ pub fn event_why(event: &Event) -> Option<String> {
     }
     if let Some(sentence) = fleet_sentence(event)
         .or_else(|| crate::access::secret::secret_sentence(event))
+        .or_else(|| crate::processes::event_sentence(event))
         .or_else(|| event_sentence(event))
         .or_else(|| judgment::event_sentence(event))
     {

@@ -121,6 +121,11 @@ pub fn comparison(arms: [&ArmView; 2]) -> String {
     rows.lines().flat_map(|line| ["  ", line, "\n"]).collect()
 }
 
+/// A line for each warning of `rollout`.
+pub fn warnings(rollout: &RolloutView) -> Vec<String> {
+    rollout.warnings.iter().map(|warning| format!("warning: {}", warning.summary)).collect()
+}
+
 /// The columns REQ/MIN and ERRORS.
 pub fn columns(deployment: &DeploymentView) -> [String; 2] {
     match &deployment.traffic {

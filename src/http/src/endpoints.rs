@@ -18,7 +18,7 @@ use crate::{
         blobs, builds, caches, certificates, cluster, commits, conditions, dashboard, discovery,
         distribution, domains, environments, events, flags, fleet_map, forges, gateways, git,
         grants, health, hooks, images, instances, joins, lifecycle, log_excerpts, log_lines, logs,
-        members, overview, permissions, pipelines, placements, plans, previews, protections,
+        members, new_errors, overview, permissions, pipelines, placements, plans, previews, protections,
         provenance, reconfigurations, releases, repositories, restarts, rollbacks, rollouts,
         runners, secret_deliveries, secrets, service_logs, sessions, sign_in, targets,
         task_attempts, tasks, teams, test_results, tokens, triggers, why,
@@ -231,6 +231,7 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(rollouts::get)),
         of(READ, routes!(protections::review)),
         of(READ, routes!(analysis::get)),
+        of(may(P::ReadOutput, On::Path), routes!(new_errors::get)),
         of(READ, routes!(distribution::spread)),
         of(SITE, routes!(distribution::ports)),
         // The response has a token that reaches a release before users get it.

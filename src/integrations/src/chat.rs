@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 /// Maximum number of events that a message lists. The rest are only counted.
 const LINES_MAX: usize = 5;
-const REASON_CHARS_MAX: usize = 300;
+const REASON_CHARS_MAX: usize = 600;
 
 /// Builds the message about `count` events. `events` holds the first of them, as the API renders
 /// them. Each listed event gets a sentence and a link into the dashboard at `dashboard`.
@@ -18,7 +18,8 @@ pub(crate) fn payload(events: &[Value], count: u64, dashboard: &str) -> String {
         } else {
             format!("{}: {reason}", text("summary"))
         };
-        format!("{} {}/ui{}", harmless(&sentence), dashboard.trim_end_matches('/'), page(event))
+        let link = format!("{}/ui{}", dashboard.trim_end_matches('/'), page(event));
+        format!("{}{} {link}", harmless(&sentence), link_label(event))
     };
 
     let mut lines: Vec<String> = events.iter().take(LINES_MAX).map(line).collect();
@@ -26,6 +27,13 @@ pub(crate) fn payload(events: &[Value], count: u64, dashboard: &str) -> String {
         lines.push(format!("There are {more} more of this kind."));
     }
     json!({ "text": lines.join("\n") }).to_string()
+}
+
+/// Says what the link leads to, if the event is a finding about a release. The message itself never
+/// has a service's output, because a chat has readers who may not read the service's logs.
+fn link_label(event: &Value) -> &'static str {
+    let is_finding = page(event).starts_with("/rollouts/") && event["data"]["service"].is_string();
+    if is_finding { ". Details and new errors:" } else { "" }
 }
 
 /// The path of the page that shows what the event is about.

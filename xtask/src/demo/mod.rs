@@ -138,10 +138,10 @@ fn show(options: &Options) -> Result<()> {
         })?;
     ensure!(users.so_far().failures.is_empty(), "a request failed: {}", users.so_far().failures[0]);
     let bad = story.scene(
-        "a bad version: its health check passes, and it fails half of its users",
+        "a bad version: its health check passes, but its checkout is broken",
         || {
             repository.write("VERSION", "3\n")?;
-            repository.write("FLAKY", "")?;
+            repository.write("NO_TAX", "")?;
             repository.commit("a bad idea")?;
             repository.push(&cluster)?;
             let bad = expect(&mut cluster, "rolled-back", 2)?;
@@ -149,7 +149,7 @@ fn show(options: &Options) -> Result<()> {
             Ok(bad)
         },
     )?;
-    println!("{}", indent(&cluster.ok(&["why", bad["id"].as_str().unwrap_or_default()])?, 4));
+    show_cause(&mut cluster, text(&bad, "id"))?;
     let harmed = users.so_far().failures.len();
     let served = bytes_served(&cluster)?;
     story.scene("back to the first version, by hand", || {
@@ -211,6 +211,17 @@ fn print_dashboard_link(cluster: &Cluster) -> Result<()> {
         "\n  Watch it in the dashboard (the link signs you in once):\n\n    {}\n",
         text(&cluster.json(&["ui"])?, "url")
     );
+    Ok(())
+}
+
+/// Prints why the rollout `id` was rolled back, which must name the route and its error.
+fn show_cause(cluster: &mut Cluster, id: &str) -> Result<()> {
+    cluster.wait_until("the new error is known", |cluster| {
+        Ok(cluster.get(&format!("/v1/rollouts/{id}"))?["has_new_errors"] == true)
+    })?;
+    let why = cluster.ok(&["why", id])?;
+    println!("{}", indent(&why, 4));
+    ensure!(why.contains("GET /checkout") && why.contains("no tax rate"), "it names no cause");
     Ok(())
 }
 

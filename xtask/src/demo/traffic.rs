@@ -38,16 +38,18 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Starts this many `users`, who request `/` of `host` from `gateway`.
+    /// Starts this many `users`, who request pages of `host` from `gateway`. The first user
+    /// requests `/checkout`, and the others `/`.
     pub fn start(gateway: SocketAddr, host: &'static str, users: usize) -> Self {
         let met = Arc::new(Mutex::new(Met::default()));
         let stop = Arc::new(AtomicBool::new(false));
-        let users = (0..users).map(|_| {
+        let users = (0..users).map(|user| {
+            let path = if user == 0 { "/checkout" } else { "/" };
             let met = Arc::clone(&met);
             let stop = Arc::clone(&stop);
             std::thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
-                    let asked = ask(gateway, host, "/", "");
+                    let asked = ask(gateway, host, path, "");
                     let mut met = met.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
                     match asked {
                         Ok((200, page)) => *met.pages.entry(version(&page)).or_default() += 1,

@@ -4,5 +4,6 @@ pub mod attachments;
 pub mod calendar;
 pub mod failing_requests;
 pub mod instances;
+pub mod new_errors;
 pub mod rollout;
 pub mod stragglers;

@@ -4,10 +4,14 @@
 
 mod checks;
 mod gates;
+mod processes;
 
 use std::time::Duration;
 
-use self::checks::{Checks, READ_EVERY};
+use self::{
+    checks::{Checks, READ_EVERY},
+    processes::ProcessCheck,
+};
 use crate::{
     reconcile::leader_context::TargetPresence,
     reconcile::{
@@ -28,6 +32,7 @@ use swell_rules::rollout::{
         Conditions, Cooldown, awaits_members, awaits_upgrade, next, next_due, promotion_step,
         start_or_reject,
     },
+    processes::is_baking,
 };
 use swell_values::{digest::Digest, ids::RolloutId, units::Millis};
 use swell_wire::interfaces::ProposeError;
@@ -47,6 +52,8 @@ pub(crate) struct RolloutReconciler {
     cooldown: Option<Cooldown>,
     /// None while there is nothing to check.
     checks: Option<Checks>,
+    /// None outside a bake.
+    processes: Option<ProcessCheck>,
 }
 
 /// The next step, as derived from the current state.
@@ -63,7 +70,7 @@ enum Step {
 
 impl RolloutReconciler {
     pub fn new(id: RolloutId) -> Self {
-        Self { id, clock: StageClock::default(), cooldown: None, checks: None }
+        Self { id, clock: StageClock::default(), cooldown: None, checks: None, processes: None }
     }
 
     /// Whether the rollout waits for the upgrade of machines. It then continues later as it does
@@ -93,6 +100,28 @@ impl RolloutReconciler {
             None => Checks::start(context, &head, elapsed)?,
         };
         self.checks.insert(checks).next(context, &head, elapsed, now).await
+    }
+
+    /// Returns the action that follows from comparing the processes of both releases.
+    async fn check_processes(
+        &mut self,
+        context: &LeaderContext,
+        now: Millis,
+    ) -> Result<Option<RolloutAction>, TablesError> {
+        let head: Option<RolloutHead> = context.node.view().get(&key(self.id.0))?;
+        let kept = self.processes.take();
+        let Some(head) = head.filter(is_baking) else { return Ok(None) };
+
+        let elapsed = self.clock.elapsed(&head, now);
+        let requests =
+            self.checks.as_ref().map(|checks| checks.requests.clone()).unwrap_or_default();
+        let kept = kept.filter(|check| check.stage == Stage::of(&head));
+        let check = self.processes.insert(kept.unwrap_or_else(|| ProcessCheck::new(&head)));
+        check.next(context, head, elapsed, requests).await
+    }
+
+    fn takes_readings(&self) -> bool {
+        self.checks.is_some() || self.processes.as_ref().is_some_and(ProcessCheck::is_active)
     }
 
     /// Like [`RolloutReconciler::step`], but skips the decision during a cooldown. The rollout's
@@ -184,6 +213,11 @@ impl Reconciler for RolloutReconciler {
                 continue;
             }
 
+            if let Some(action) = self.check_processes(context, now()).await? {
+                context.propose(Self::NAME, action).await?;
+                continue;
+            }
+
             let (presence, view) = context.presence_and_view();
             let led_for = context.absence_clock.watched_for();
             match self.step_unless_cooling(&view, presence, now(), led_for)? {
@@ -214,10 +248,10 @@ impl Reconciler for RolloutReconciler {
                     }
                     return Ok(Requeue::After(PLAN_AGAIN_AFTER));
                 }
-                Step::Wait(Requeue::OnChange) if self.checks.is_some() => {
+                Step::Wait(Requeue::OnChange) if self.takes_readings() => {
                     return Ok(Requeue::After(READ_EVERY));
                 }
-                Step::Wait(Requeue::After(wait)) if self.checks.is_some() => {
+                Step::Wait(Requeue::After(wait)) if self.takes_readings() => {
                     return Ok(Requeue::After(wait.min(READ_EVERY)));
                 }
                 Step::Wait(requeue) => return Ok(requeue),

@@ -122,6 +122,7 @@ pub fn summary(event: &Event) -> String {
             format!("The share of {release} became {}", data(DataKey::Traffic))
         }
         EventKind::RolloutPaused => rollout("was paused"),
+        EventKind::RolloutWarned => rollout("has a warning"),
         EventKind::RolloutResumed => rollout("was resumed"),
         EventKind::RolloutAbortRequested => rollout("was aborted"),
         EventKind::RolloutRollbackStarted => rollout("began to go back"),

@@ -32,6 +32,8 @@ pub enum EvidenceView {
     Traffic { watched_ms: u64, shadow: bool },
     /// A gateway stopped sending traffic to the new release after consecutive failed requests.
     Fuse { gateway: String, service: String },
+    /// The processes of a service look worse. `signal` is `errors`, `cpu` or `memory`.
+    Process { service: String, signal: String },
     /// Gateways sent no measurements.
     GatewaysSilent { names: Vec<String>, count: u64 },
     /// Users got the maintenance page.
@@ -77,6 +79,10 @@ impl EvidenceView {
             Evidence::Fuse(fuse) => {
                 Self::Fuse { gateway: fuse.gateway, service: fuse.service.to_string() }
             }
+            Evidence::Process(found) => Self::Process {
+                service: found.service.to_string(),
+                signal: found.symptom.name().to_owned(),
+            },
             Evidence::Maintenance => Self::Maintenance,
             Evidence::GatewaysSilent { names, count } => Self::GatewaysSilent { names, count },
             Evidence::Http { path, requests, failed, .. } => {

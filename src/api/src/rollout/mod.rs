@@ -29,6 +29,7 @@ use crate::{
     build::millis,
     fleet::{failure::FailedTargetView, health::HealthView, targets::TargetSet},
     open::Open,
+    processes::RolloutWarningView,
     reason,
     traffic::domain::AddressesView,
     traffic::{
@@ -105,6 +106,13 @@ pub struct RolloutView {
     pub waves: Vec<WaveView>,
     /// Verdicts of the gates so far.
     pub verdicts: Vec<VerdictView>,
+    /// Findings about the release's processes that did not stop the rollout.
+    #[serde(default)]
+    pub warnings: Vec<RolloutWarningView>,
+    /// Whether the release printed errors that the old release did not. `/v1/rollouts/{id}/errors`
+    /// lists them.
+    #[serde(default)]
+    pub has_new_errors: bool,
     /// First failures of targets; empty in lists.
     pub failures: Vec<FailedTargetView>,
     /// Up to ten targets that are being changed and are not healthy yet. The target that has gone
@@ -373,6 +381,8 @@ impl RolloutView {
             } else {
                 Vec::new()
             },
+            warnings: RolloutWarningView::all(rollout),
+            has_new_errors: rollout.findings.new_errors.is_some(),
             not_judged: judgment::not_judged(rollout),
             traffic: None,
             traffic_returned: false,

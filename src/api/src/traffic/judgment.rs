@@ -336,6 +336,7 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
             "look for a common cause with {logs}, such as overload or a database that is down; \
              resume once both releases are healthy"
         ),
+        Evidence::Process(found) => crate::processes::hint(found, rollout),
         Evidence::Maintenance => format!(
             "run `swell maintenance off {} -e {}` before you resume; `swell deploy --now` needs no users",
             rollout.pipeline, rollout.environment

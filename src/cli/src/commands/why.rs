@@ -6,7 +6,9 @@ use super::{choose, events, health, skipped_deploys, status};
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    follow::{FollowedResource, ResourceKind, other_details, other_failed_targets, verdict},
+    follow::{
+        FollowedResource, NewErrors, ResourceKind, other_details, other_failed_targets, verdict,
+    },
     once::Once,
     traffic,
 };
@@ -32,13 +34,24 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
     }
 
     let client = context.client()?;
-    let Answer { view: why, value } = client.send(api::get_explanation(&args.id)).await?;
+    let Answer { view: why, mut value } = client.send(api::get_explanation(&args.id)).await?;
     let not_deployed = skipped_deploys::text(
         &client,
         why.build.as_ref().and_then(|build| build.release.as_deref()),
     )
     .await;
-    context.output.result(&value, || text(context, why, &not_deployed))?;
+
+    let mut details = not_deployed;
+    if let Some(rollout) = &why.rollout {
+        let errors = NewErrors::of(&client, rollout).await;
+        details += &errors.text;
+        if let Some(object) = value.as_object_mut()
+            && !errors.value.is_null()
+        {
+            object.insert("new_errors".to_owned(), errors.value);
+        }
+    }
+    context.output.result(&value, || text(context, why, &details))?;
     Ok(Exit::Done)
 }
 
@@ -64,8 +77,8 @@ async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn text(context: &Context, why: WhyView, not_deployed: &str) -> String {
-    let mut out = format!("{}\n{not_deployed}", why.summary);
+fn text(context: &Context, why: WhyView, details: &str) -> String {
+    let mut out = format!("{}\n{details}", why.summary);
     if let Some(hint) = why.hint.filter(|hint| !hint.is_empty()) {
         out += &format!("hint: {hint}\n");
     }
@@ -105,6 +118,9 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
         rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()),
         once,
     );
+    for warning in traffic::warnings(rollout) {
+        out += &format!("{warning}\n");
+    }
     for slow in &rollout.slowest {
         if let Some(problem) = &slow.problem {
             out += &format!("{}: {problem}\n", slow.target);

@@ -7,7 +7,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{failure_details, lines, resource::FollowedResource, tree::Tree};
+use super::{
+    failure_details, lines, new_errors::NewErrors, resource::FollowedResource, tree::Tree,
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -48,6 +50,7 @@ pub async fn follow(
     let mut has_stream = false;
     let deadline = Instant::now() + timeout.map_or(FOREVER, Millis::as_duration);
     let mut away_since: Option<Instant> = None;
+    let mut has_shown_errors = false;
     let mut asked_at = Instant::now();
     let mut ask_at = Instant::now() + context.pace.retry_every;
 
@@ -59,6 +62,14 @@ pub async fn follow(
         }
         if let Some(exit) = resource.exit() {
             break exit;
+        }
+
+        // A pause may last for hours, and the person needs the errors to decide.
+        if !has_shown_errors && resource.is_paused() {
+            for line in new_errors(context, client, &resource).await.lines() {
+                screen.note(line);
+                has_shown_errors = true;
+            }
         }
 
         // Only `--watch` waits for people, who may take days to approve.
@@ -126,9 +137,20 @@ pub async fn follow(
         && !context.output.json
         && let Some(text) = failure_details(&resource)
     {
-        context.output.error_line(text.trim_end());
+        let errors = new_errors(context, client, &resource).await;
+        context.output.error_line((text + &errors).trim_end());
     }
     Ok(Followed { resource, value, exit })
+}
+
+/// The errors that only the new release of a rollout printed, as text for people.
+async fn new_errors(context: &Context, client: &Client, resource: &FollowedResource) -> String {
+    match resource {
+        FollowedResource::Rollout(rollout) if !context.output.json => {
+            NewErrors::of(client, rollout).await.text
+        }
+        _ => String::new(),
+    }
 }
 
 /// Ends the display. If the resource is still running, adds a hint to `failure` on how to follow it

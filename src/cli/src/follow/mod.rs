@@ -6,12 +6,14 @@
 mod failure_details;
 mod lines;
 mod live;
+mod new_errors;
 mod resource;
 mod tree;
 
 pub use failure_details::{failed_targets, failure_details, other_details, other_failed_targets};
 pub use lines::{counts, verdict};
 pub use live::follow;
+pub use new_errors::NewErrors;
 pub use resource::{FollowedResource, ResourceKind, short_ref};
 
 use swell_values::units::Millis;

@@ -193,7 +193,7 @@ impl FollowedResource {
 
     /// The text that a command prints as its result: the sentence, and sometimes a second line.
     /// That line appears if a deploy was not fully judged, or if a rollback has moved the traffic
-    /// back before reverting its targets. A deploy ends with its addresses.
+    /// back before reverting its targets. A deploy ends with its warnings and addresses.
     pub fn result(&self) -> String {
         if self.awaits_approval()
             && let Some(waiting) = self.waiting()
@@ -209,11 +209,16 @@ impl FollowedResource {
             }
             _ => None,
         };
-        let addresses = match self {
-            Self::Rollout(rollout) => address_lines(rollout),
+        let details = match self {
+            Self::Rollout(rollout) => [traffic::warnings(rollout), address_lines(rollout)].concat(),
             Self::Build(_) => Vec::new(),
         };
-        [self.sentence()].into_iter().chain(note).chain(addresses).map(|line| line + "\n").collect()
+        [self.sentence()].into_iter().chain(note).chain(details).map(|line| line + "\n").collect()
+    }
+
+    /// Whether this is a paused rollout.
+    pub fn is_paused(&self) -> bool {
+        matches!(self, Self::Rollout(rollout) if rollout.paused.is_some())
     }
 
     /// Whether this is a rollout in a bake, whose metrics change without an event.

@@ -5,6 +5,7 @@ use swell_api::{
     build::release::ReviewView,
     fleet::{DeploymentView, distribution::SpreadView},
     page::Page,
+    processes::NewErrorsView,
     request::Why,
     rollout::{
         RolloutView, RotationView,
@@ -53,6 +54,11 @@ pub fn create_rollout(body: &CreateRollout) -> Request<RolloutView> {
 /// if it is archived.
 pub fn get_rollout(id: &str) -> Request<RolloutView> {
     Request::get("/v1/rollouts/{id}", &[id])
+}
+
+/// Lists the errors that the new release of a rollout printed, and the old release did not.
+pub fn get_rollout_errors(id: &str) -> Request<NewErrorsView> {
+    Request::get("/v1/rollouts/{id}/errors", &[id])
 }
 
 /// Aborts a rollout, reverts what it changed, and puts automatic deploys on hold.

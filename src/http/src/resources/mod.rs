@@ -36,6 +36,7 @@ pub mod log_excerpts;
 pub mod log_lines;
 pub mod logs;
 pub mod members;
+pub mod new_errors;
 pub mod overview;
 pub mod people;
 pub mod permissions;

@@ -26,6 +26,10 @@ pub struct Analysis {
     /// What happens when a bake had too few requests to judge the release, or when the errors of
     /// both releases jumped.
     pub inconclusive: Inconclusive,
+    /// What happens when the new release needs much more CPU time for each request, or its memory
+    /// keeps growing. Default: "warn".
+    #[serde(skip_serializing_if = "Resources::is_default")]
+    pub resources: Resources,
 }
 
 impl Default for Analysis {
@@ -36,6 +40,7 @@ impl Default for Analysis {
             p99: Thousandths(1500),
             mode: AnalysisMode::Enforce,
             inconclusive: Inconclusive::Proceed,
+            resources: Resources::Warn,
         }
     }
 }
@@ -46,12 +51,21 @@ impl Analysis {
         swell_analysis::Limits { error_rate: self.error_rate.0 as u32, p99: self.p99.0 as u32 }
     }
 
+    /// A key that asks for a pause.
+    fn pausing_key(&self) -> Option<&'static str> {
+        if self.inconclusive == Inconclusive::Pause {
+            return Some("inconclusive");
+        }
+        (self.resources == Resources::Pause).then_some("resources")
+    }
+
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let default = Self::default();
         let judges = [("sequential", Judge::Sequential), ("threshold", Judge::Threshold)];
         let modes = [("enforce", AnalysisMode::Enforce), ("shadow", AnalysisMode::Shadow)];
         let endings = [("proceed", Inconclusive::Proceed), ("pause", Inconclusive::Pause)];
+        let reactions = [("warn", Resources::Warn), ("pause", Resources::Pause)];
         let ratio = |value: Value<'_>| value.decimal(Thousandths(1100), Thousandths::whole(1000));
         let analysis = Self {
             judge: section.or("judge", default.judge, |value| value.word(&judges)),
@@ -60,16 +74,15 @@ impl Analysis {
             mode: section.or("mode", default.mode, |value| value.word(&modes)),
             inconclusive: section
                 .or("inconclusive", default.inconclusive, |value| value.word(&endings)),
+            resources: section.or("resources", default.resources, |value| value.word(&reactions)),
         };
 
-        if analysis.mode == AnalysisMode::Shadow && analysis.inconclusive == Inconclusive::Pause {
+        if analysis.mode == AnalysisMode::Shadow
+            && let Some(key) = analysis.pausing_key()
+        {
             let message =
                 format!("`{}` is in shadow mode, which never pauses a rollout", section.path);
-            section.report(
-                "contradiction",
-                message,
-                Some("remove `inconclusive` or `mode`".to_owned()),
-            );
+            section.report("contradiction", message, Some(format!("remove `{key}` or `mode`")));
         }
         section.finish();
         Some(analysis)
@@ -105,6 +118,22 @@ pub enum Inconclusive {
     Proceed,
     /// The rollout pauses until a person decides.
     Pause,
+}
+
+/// What follows when the new release uses much more CPU time, or ever more memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Resources {
+    /// The rollout continues, with a warning and a notification.
+    Warn,
+    /// The rollout pauses until a person decides.
+    Pause,
+}
+
+impl Resources {
+    fn is_default(&self) -> bool {
+        *self == Self::Warn
+    }
 }
 
 /// How a user is identified, so that all of the user's requests go to the same release.

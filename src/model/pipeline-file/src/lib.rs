@@ -30,7 +30,7 @@ mod tests;
 mod written_forms;
 
 pub use self::{
-    analysis::{Analysis, AnalysisMode, Inconclusive, Judge, Sticky},
+    analysis::{Analysis, AnalysisMode, Inconclusive, Judge, Resources, Sticky},
     build::{Build, Cache, Image, Network, Package, Test},
     deploy::{Deploy, Order, Rollback, Spread, Strategy, WAVES_MAX},
     destination::{DESTINATIONS_MAX, Destination, HOST_BYTES_MAX, is_host_name},

@@ -51,13 +51,15 @@ pub enum Topic {
     FailedTask,
     /// A rollout has deployed its release.
     Deploy,
+    /// A new release's processes look worse, but its rollout continues.
+    Warning,
     /// A condition began, became worse, or ended.
     Condition,
 }
 
 impl Topic {
     /// All topics, in the order of their definition.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::FailedBuild,
         Self::Rollback,
         Self::Restart,
@@ -69,6 +71,7 @@ impl Topic {
         Self::Protection,
         Self::FailedTask,
         Self::Deploy,
+        Self::Warning,
         Self::Condition,
     ];
 
@@ -120,6 +123,7 @@ impl Topic {
             EventKind::ConditionBegun
             | EventKind::ConditionWorsened
             | EventKind::ConditionEnded => &[Self::Condition],
+            EventKind::RolloutWarned => &[Self::Warning],
             EventKind::RolloutDeployed => &[Self::Deploy],
             EventKind::EnvironmentRequestsFailing => &[Self::FailingRequests],
             _ => &[],

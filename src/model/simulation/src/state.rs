@@ -168,6 +168,8 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         | RolloutAction::RecordElapsed { rollout, .. }
         | RolloutAction::RecordVerdict { rollout, .. }
         | RolloutAction::ReplaceCanary { rollout }
+        | RolloutAction::Warn { rollout, .. }
+        | RolloutAction::RecordNewErrors { rollout, .. }
         | RolloutAction::BeginRound { rollout, .. }
         | RolloutAction::RevertTargets { rollout, .. }
         | RolloutAction::FinishRollback { rollout, .. }

@@ -10,6 +10,7 @@
   import Status from "../../components/Status.svelte";
   import { errorShare, latency, number, percent, words } from "../../text/format";
   import Chart from "./Chart.svelte";
+  import Routes from "./Routes.svelte";
 
   let { rollout }: { rollout: Rollout } = $props();
 
@@ -93,6 +94,7 @@
       {/if}
     </Loaded>
   </Card>
+  {#if round}<Routes {round} name={nameOf(round)} />{/if}
 {/if}
 
 <style>

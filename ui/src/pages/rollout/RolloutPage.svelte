@@ -22,6 +22,7 @@
   import Analysis from "./Analysis.svelte";
   import Approvals from "./Approvals.svelte";
   import Details from "./Details.svelte";
+  import NewErrors from "./NewErrors.svelte";
   import Progress from "./Progress.svelte";
   import Spread from "./Spread.svelte";
   import Stragglers from "./Stragglers.svelte";
@@ -77,6 +78,8 @@
           />
         {/if}
         <Progress {rollout} summary={explained.summary} hint={explained.hint} />
+        {#each rollout.warnings ?? [] as { summary }, place (place)}<Notice text={summary} />{/each}
+        {#if rollout.has_new_errors}<NewErrors {id} release={rollout.release} />{/if}
         <Analysis {rollout} />
         <div class="columns">
           <div class="stack">

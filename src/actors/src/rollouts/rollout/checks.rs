@@ -1,7 +1,7 @@
 //! Takes the readings for the checks of a rollout's current step: the gateways' measurements, and
 //! the results of HTTP and Prometheus gates. `rules::rollout::checks` interprets them.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::gates::GateTasks;
 use crate::{fleet::sessions::series::BakeSeries, reconcile::leader_context::LeaderContext};
@@ -13,8 +13,9 @@ use swell_records::{
 use swell_rules::rollout::{
     Stage,
     checks::{GatewaySilence, Readings, TrafficReading, assess, next_check, verdicts_of},
+    processes::Requests,
 };
-use swell_values::{digest::Digest, units::Millis};
+use swell_values::{digest::Digest, ids::ServiceName, units::Millis};
 use swell_wire::{
     interfaces::SessionSink as _,
     routing::traffic::{SeriesPoint, TrialKey},
@@ -30,6 +31,8 @@ const POINTS_MAX: u64 = 180;
 /// The readings of one stage of a rollout. Dropping it ends the requests of its gates.
 pub(super) struct Checks {
     pub stage: Stage,
+    /// The latest count of requests for each service. It stays while gateways reconnect.
+    pub requests: BTreeMap<ServiceName, Requests>,
     gates: GateTasks,
     silence: GatewaySilence,
     series: BakeSeries,
@@ -46,6 +49,7 @@ impl Checks {
         let gates = GateTasks::start(context, rollout, elapsed)?;
         Ok(Self {
             stage: Stage::of(rollout),
+            requests: BTreeMap::new(),
             gates,
             silence: GatewaySilence::default(),
             series: context.sessions.begin_series(rollout.id),
@@ -100,6 +104,7 @@ impl Checks {
         };
         let traffic = context.sessions.trial_traffic(key.clone()).await;
         let verdicts = verdicts_of(&context.node.view(), rollout.id)?;
+        self.requests.extend(Requests::by_service(&traffic));
 
         // Points are one second apart at first, because a bad release fails early.
         let spacing_ms = (traffic.watched.0 / POINTS_MAX).max(1000);

@@ -413,6 +413,8 @@ names! {
     RolloutSecretReplaced => "rollout.secret-replaced",
     /// A person or a gate paused a rollout.
     RolloutPaused => "rollout.paused",
+    /// A release's processes look worse than those of the old release, but its rollout continues.
+    RolloutWarned => "rollout.warned",
     /// A paused rollout was resumed.
     RolloutResumed => "rollout.resumed",
     /// A person asked to abort a rollout.
@@ -477,7 +479,10 @@ names! {
     MaxFailures => "max_failures",
     Manifest => "manifest",
     Phase => "phase",
+    Percent => "percent",
     Pipeline => "pipeline",
+    /// What is worse about a release's processes, such as `cpu` or `memory`.
+    ProcessSignal => "process_signal",
     Purpose => "purpose",
     Reason => "reason",
     Ref => "ref",

@@ -12,6 +12,7 @@ use swell_values::{
 use super::{
     DeployOptions, Evidence, Purpose, RolloutHead, Verdict,
     plan::{Plan, PlanBasis},
+    processes::ProcessEvidence,
 };
 use crate::{gate::Gate, rejection::Rejection};
 
@@ -103,6 +104,11 @@ pub enum RolloutAction {
     /// Moves another target into the first wave, and repeats that wave: `rollout.wave-started`.
     /// Rejected unless all targets of the wave have left the environment.
     ReplaceCanary { rollout: RolloutId },
+    /// Adds a warning about the release's processes: `rollout.warned`.
+    Warn { rollout: RolloutId, warning: ProcessEvidence },
+    /// Records where the content store has the errors that only the new release printed. Accepted
+    /// even after the rollout has ended.
+    RecordNewErrors { rollout: RolloutId, errors: Option<Digest> },
     /// Assigns the stable release again to targets that the rollout touched:
     /// `rollout.targets-reverted`. Rejected if the rollout is not rolling back, or if more targets
     /// would be unavailable than allowed.

@@ -15,6 +15,7 @@ use swell_values::{
     units::{BasisPoints, Millis, Timestamp},
 };
 
+use super::processes::ProcessEvidence;
 use crate::{
     fleet::{Freeze, Target},
     gate::Gate,
@@ -206,6 +207,8 @@ pub enum Evidence {
     Traffic(Box<TrafficEvidence>),
     /// A gateway took all traffic away from the new release after consecutive failed requests.
     Fuse(BlownFuse),
+    /// What the comparison of both releases' processes found.
+    Process(ProcessEvidence),
     /// Some gateways that serve the release send no measurements. `names` lists at most
     /// [`SAMPLE_NAMES_MAX`] of them.
     GatewaysSilent { names: Vec<String>, count: u64 },

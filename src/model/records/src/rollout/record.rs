@@ -15,7 +15,7 @@ use swell_values::{
 
 use super::{
     BlockReason, EndReason, FailedTarget, Pause, Purpose, RollbackReason, RolloutState, Settings,
-    StartReason, TargetSets, VerdictRecord, state::Step,
+    StartReason, TargetSets, VerdictRecord, processes::ProcessFindings, state::Step,
 };
 use crate::{
     fleet::chunk::{TargetChunk, chunk_numbers},
@@ -152,6 +152,9 @@ pub struct RolloutHead {
     /// chunk may have such a target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled_chunks: Option<BTreeSet<u32>>,
+    /// The warnings and new errors from the comparison of processes.
+    #[serde(default, skip_serializing_if = "ProcessFindings::is_empty")]
+    pub findings: Box<ProcessFindings>,
 }
 
 impl RolloutHead {

@@ -106,6 +106,8 @@ impl<T: ReadTables> Proposer<'_, T> {
             | RolloutAction::RecordVerdict { .. }
             | RolloutAction::BeginRound { .. }
             | RolloutAction::ReplaceCanary { .. }
+            | RolloutAction::Warn { .. }
+            | RolloutAction::RecordNewErrors { .. }
             | RolloutAction::RevertTargets { .. }
             | RolloutAction::FinishRollback { .. } => self.administers(),
         }

@@ -9,7 +9,7 @@ use swell_records::{
     pipeline::Pipeline,
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, Release},
     repository::Bundle,
-    rollout::{Evidence, RolloutEvidence},
+    rollout::{Evidence, RolloutEvidence, RolloutHead},
     tables::{ReadTables, Record, Scan, TablesError, key},
     task::TaskRun,
 };
@@ -186,6 +186,11 @@ pub fn unnamed_content<T: ReadReports>(
         report.failure.iter().filter_map(|failure| failure.output_blob).for_each(&mut name)
     })?;
 
+    tables.for_each(Scan::all(), |rollout: RolloutHead| {
+        if let Some(errors) = rollout.findings.new_errors {
+            name(errors);
+        }
+    })?;
     tables.for_each(Scan::all(), |evidence: RolloutEvidence| {
         evidence
             .failures

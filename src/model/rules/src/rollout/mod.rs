@@ -10,6 +10,7 @@ pub mod healing;
 pub mod placement;
 pub mod plan;
 pub mod planning;
+pub mod processes;
 mod regions;
 mod restart_answers;
 pub mod restart_steps;

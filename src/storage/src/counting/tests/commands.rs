@@ -7,6 +7,10 @@ use super::*;
 use swell_records::domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site};
 
 pub(super) const COMMANDS: &[(&str, Prepare)] = &[
+    ("record of new errors", |world, file| {
+        let (rollout, _) = changed(world, file);
+        RolloutAction::RecordNewErrors { rollout, errors: Some(Digest::default()) }.into()
+    }),
     ("report of one target", |world, file| {
         let (id, target) = changed(world, file);
         report_of(world, id, target, Progress::Healthy).into()

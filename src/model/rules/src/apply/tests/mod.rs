@@ -28,6 +28,7 @@ mod lifecycle;
 mod lost;
 mod once;
 mod planning;
+mod processes;
 mod progress;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

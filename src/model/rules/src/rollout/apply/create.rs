@@ -119,6 +119,7 @@ pub(crate) fn create<T: Tables>(
         stable: deployment.stable.clone(),
         purpose: request.purpose,
         state: RolloutState::Blocked,
+        findings: Box::default(),
         blocked: None,
         paused: None,
         settings,

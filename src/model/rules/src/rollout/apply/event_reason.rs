@@ -6,6 +6,7 @@ use swell_records::{
     rollout::{
         BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, RollbackReason,
         Verdict,
+        processes::{ProcessEvidence, ProcessSymptom},
     },
 };
 
@@ -83,6 +84,7 @@ impl EventReason for Evidence {
                     .data(DataKey::Service, &fuse.service)
                     .data(DataKey::Gateway, &fuse.gateway);
             }
+            Evidence::Process(evidence) => evidence.describe(event),
             Evidence::Maintenance => {
                 event.data(DataKey::Reason, "maintenance");
             }
@@ -116,6 +118,24 @@ impl EventReason for Evidence {
                     .why_given(why.as_ref());
             }
         }
+    }
+}
+
+impl EventReason for ProcessEvidence {
+    fn describe(&self, event: &mut Draft) {
+        event
+            .data(DataKey::Reason, "processes")
+            .data(DataKey::Service, &self.service)
+            .data(DataKey::ProcessSignal, self.symptom.name());
+        match self.symptom {
+            ProcessSymptom::Errors { count } | ProcessSymptom::ConnectionErrors { count } => {
+                event.data(DataKey::Count, count)
+            }
+            ProcessSymptom::Cpu { percent } => event.data(DataKey::Percent, percent),
+            ProcessSymptom::Memory { bytes, within } => {
+                event.data(DataKey::SizeBytes, bytes).data(DataKey::DurationMs, within.0)
+            }
+        };
     }
 }
 

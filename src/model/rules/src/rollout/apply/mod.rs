@@ -5,6 +5,7 @@ mod backward;
 mod catch_up;
 mod create;
 mod event_reason;
+mod findings;
 mod forward;
 pub(crate) mod hold;
 mod progress;
@@ -97,6 +98,10 @@ pub(crate) fn apply<T: Tables>(
         }
         RolloutAction::BeginRound { rollout, after } => {
             forward::next_round(context, *rollout, *after)
+        }
+        RolloutAction::Warn { rollout, warning } => findings::warn(context, *rollout, warning),
+        RolloutAction::RecordNewErrors { rollout, errors } => {
+            findings::record_new_errors(context, *rollout, *errors)
         }
         RolloutAction::ReplaceCanary { rollout } => forward::replace_canary(context, *rollout),
         RolloutAction::RevertTargets { rollout, targets } => {
