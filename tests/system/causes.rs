@@ -71,7 +71,7 @@ fn seen_by_viewer(client: &Client, id: &str) -> String {
         &["why", id],
         &["why", id, "--json"],
         &["why", "shop", "--json"],
-        &["events", "--after", "0.0", "--json"],
+        &["events", "--after", "0.0", "--limit", "200", "--json"],
     ];
     let run = |arguments: &[&str]| {
         let output = client.command().env("SWELL_TOKEN", &token).args(arguments).output().unwrap();

@@ -5,7 +5,7 @@ use crate::{human, output::table};
 use swell_api::{
     fleet::DeploymentView,
     rollout::RolloutView,
-    traffic::{ArmView, GateKind, RecentTrafficView, SplitState, SplitView},
+    traffic::{ArmView, GateKind, RecentTrafficView, SplitState, SplitView, TrafficEvidenceView},
 };
 
 /// A share that the server gave in percent: `5%`, `16.6%`, `0.002%`.
@@ -119,6 +119,23 @@ pub fn comparison(arms: [&ArmView; 2]) -> String {
     let rows =
         table(["RELEASE", "REQUESTS", "FAILED", "MEDIAN", "P99"], arms.into_iter().map(row), "");
     rows.lines().flat_map(|line| ["  ", line, "\n"]).collect()
+}
+
+/// What the judge holds against the new release, with the requests to look up in the access log.
+/// Sentences that `report` already contains are left out.
+pub fn concerns(evidence: &TrafficEvidenceView, report: &str) -> String {
+    let mut text = String::new();
+    for concern in &evidence.concerns {
+        if !report.contains(&concern.summary) && concern.route.is_some() {
+            text += &format!("  {}\n", human::printable(&concern.summary));
+        }
+    }
+    if let Some(first) = evidence.concerns.first()
+        && !first.request_ids.is_empty()
+    {
+        text += &format!("  request ids: {}\n", human::printable(&first.request_ids.join(", ")));
+    }
+    text
 }
 
 /// A line for each warning of `rollout`.

@@ -29,14 +29,14 @@ fn django(client: &Client, repo: &Repo) -> String {
     let secret = client.folder.path().join("secret");
     fs::write(&secret, SECRET).unwrap();
     let mut set = client.command();
-    set.args(["secret", "set", "tax-key", "--pipeline", "shop", "--env", "production"]);
+    set.args(["secret", "set", "tax_key", "--pipeline", "shop", "--env", "production"]);
     assert!(set.stdin(fs::File::open(secret).unwrap()).status().unwrap().success());
 
     let init = client.command().args(["init", "--force"]).current_dir(&repo.path).output();
     assert!(init.unwrap().status.success());
     let written = read("swell.toml");
     let (service, _) = written.split_once("[deploy.").unwrap();
-    format!("{service}secrets.TAX_KEY = 'tax-key'\n[deploy.production]\nauto = ['main']\n")
+    format!("{service}secrets.TAX_KEY = 'tax_key'\n[deploy.production]\nauto = ['main']\n")
 }
 
 #[test]

@@ -230,7 +230,7 @@ fn traffic_hint(traffic: &TrafficEvidence, rollout: &RolloutHead, logs: &str) ->
     };
 
     Some(match symptom {
-        Symptom::Errors => format!("look for the errors of service {service} with {logs}"),
+        Symptom::Errors => crate::processes::errors_hint(service, rollout),
         Symptom::Latency if traffic.details.severity() == Some(Severity::Pause) => {
             format!("find out what slows the route down; {accept}")
         }
@@ -331,7 +331,7 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
     let logs = format!("`swell logs {} --env {}`", rollout.pipeline, rollout.environment);
     Some(match evidence {
         Evidence::Traffic(traffic) => traffic_hint(traffic, rollout, &logs)?,
-        Evidence::Fuse(fuse) => format!("look for the errors of service {} with {logs}", fuse.service),
+        Evidence::Fuse(fuse) => crate::processes::errors_hint(&fuse.service, rollout),
         Evidence::BothReleasesFail { .. } => format!(
             "look for a common cause with {logs}, such as overload or a database that is down; \
              resume once both releases are healthy"

@@ -136,6 +136,7 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
             && let Some(measured) = &record.traffic
         {
             out += &traffic::comparison([&measured.new, &measured.old]);
+            out += &traffic::concerns(measured, &record.evidence);
         }
     }
 

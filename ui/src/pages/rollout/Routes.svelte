@@ -10,8 +10,7 @@
 
   let { round, name }: { round: Round; name: string } = $props();
 
-  const routes = $derived(round.routes ?? []);
-  const concerns = $derived(round.concerns ?? []);
+  const { routes, concerns } = $derived(round);
   const failed = ({ errors, requests }: { errors: number; requests: number }) => `${number(errors)} of ${number(requests)}`;
 </script>
 
