@@ -120,7 +120,7 @@ impl Frame {
 
     fn new(path: &str, number: &str, function: &str) -> Option<Self> {
         let line = number.parse().ok()?;
-        if !path.contains(['.', '/', ':', '<']) {
+        if !path.contains(char::is_alphabetic) {
             return None;
         }
 

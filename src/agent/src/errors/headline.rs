@@ -33,7 +33,8 @@ const CONNECTION_WORDS: &[&str] = &[
 /// The part of `line` that states an error, from the exception's name or else from the level on.
 pub(super) fn error_in(line: &str) -> Option<&str> {
     let mut from_level = None;
-    let mut rest = line.trim();
+    let java_thread = line.strip_prefix("Exception in thread ").and_then(|it| it.split_once("\" "));
+    let mut rest = java_thread.map_or(line, |(_, exception)| exception).trim();
     for _ in 0..LEADING_WORDS {
         let (word, after) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
         // Access logs show paths and quoted headers, which a stranger chooses.

@@ -148,6 +148,10 @@ impl Scanner {
                 self.drop_introduction();
             }
             self.begin(State::Stated, message);
+        } else if line.starts_with("goroutine ") && line.ends_with("[running]:") && !awaits_frames {
+            // A program that recovers from a panic prints a message of its own, and then the stack.
+            let message = std::mem::take(&mut self.previous);
+            self.begin(State::Candidate, &message);
         } else if line.contains("Warning: ") || line.starts_with("Trace: ") {
             self.finish();
         } else if may_be_exception && line.contains(' ') && !awaits_frames {

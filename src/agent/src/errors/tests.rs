@@ -78,6 +78,7 @@ Stack trace:
         r#"{"level":"error","msg":"job","error":"no","stacktrace":"main.rate\n\tshop/tax.go:41"}"#,
         "job: no at shop/tax.go:41",
     ),
+    ("job 7 failed\ngoroutine 1 [running]:\nmain.f()\n\ttax.go:41", "job 7 failed at tax.go:41"),
     (r#"{"severity":"ERROR","message":"no region"}"#, "no region"),
     ("2027-01-02 10:00:00 [ERROR] no region", "[ERROR] no region"),
 ];

@@ -481,6 +481,13 @@ pub fn event_sentence(event: &Event) -> Option<String> {
     let pipeline = data(DataKey::Pipeline);
     let release = data(DataKey::Release);
     let traffic = data(DataKey::Traffic);
+    let optional = |label: &str, key| {
+        event.data.get(&key).map(|value| format!("{label} {value}")).unwrap_or_default()
+    };
+    let route = optional(" for", DataKey::Route);
+    let examples =
+        optional("; status:", DataKey::Statuses) + &optional("; request ids:", DataKey::RequestIds);
+
     Some(match (event.kind, data(DataKey::Reason)) {
         (EventKind::RolloutTrafficShifted, _) => format!("{release} has {traffic} of the traffic"),
         (EventKind::EnvironmentWarmTimeEnded, _) => format!("{release} is no longer kept warm"),
@@ -491,11 +498,17 @@ pub fn event_sentence(event: &Event) -> Option<String> {
             format!("{pipeline} no longer fails its users")
         }
         (_, "more-errors") => {
-            format!("the new release failed {failed}, and did worse than the old release")
+            format!(
+                "the new release failed {failed}{route}, and did worse than the old release{examples}"
+            )
         }
-        (_, "slower") => "the new release answered more slowly than the old release".to_owned(),
+        (_, "slower") => {
+            format!("the new release answered more slowly than the old release{route}")
+        }
         (_, "unusual-answers") => {
-            "the new release gave far more unusual answers than the old release".to_owned()
+            format!(
+                "the new release gave far more unusual answers than the old release{route}{examples}"
+            )
         }
         (_, "assets-missing") => "the new release served none of its assets".to_owned(),
         (_, "not-judged") if number(DataKey::Failed) > 0 => {

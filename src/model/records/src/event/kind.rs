@@ -492,6 +492,12 @@ names! {
     Remedy => "remedy",
     Request => "request",
     Requests => "requests",
+    /// The ids of a few requests, as in the gateways' access logs.
+    RequestIds => "request_ids",
+    /// A method and a path with its ids folded, such as `POST /orders/:id/pay`.
+    Route => "route",
+    /// How requests ended, such as `500` or `hung`.
+    Statuses => "statuses",
     Restarts => "restarts",
     Restored => "restored",
     Role => "role",

@@ -1,6 +1,6 @@
 //! Adds to a rollout's event the reason why the rollout is waiting, is rolling back or has ended.
 
-use swell_analysis::{Assessment, Finding, Symptom};
+use swell_analysis::{Assessment, Concern, Finding, Symptom};
 use swell_records::{
     event::DataKey,
     rollout::{
@@ -69,6 +69,11 @@ impl EventReason for Evidence {
                     .data(DataKey::Service, &traffic.service)
                     .data(DataKey::Traffic, traffic.weight);
                 event.data(DataKey::Requests, new.requests).data(DataKey::Failed, new.errors);
+                if matches!(finding, Finding::Worse(_) | Finding::Suspect(_))
+                    && let Some(concern) = traffic.details.concerns.first()
+                {
+                    concern.describe(event);
+                }
             }
             Evidence::BothReleasesFail { service, .. } => {
                 event.data(DataKey::Reason, "both-releases-fail").data(DataKey::Service, service);
@@ -117,6 +122,27 @@ impl EventReason for Evidence {
                     .data(DataKey::By, by)
                     .why_given(why.as_ref());
             }
+        }
+    }
+}
+
+impl EventReason for Concern {
+    fn describe(&self, event: &mut Draft) {
+        if self.symptom == Symptom::Errors {
+            event
+                .data(DataKey::Requests, self.new.requests)
+                .data(DataKey::Failed, self.new.affected);
+        }
+        if let Some(route) = &self.route {
+            event.data(DataKey::Route, route);
+        }
+        if !self.endings.is_empty() {
+            let statuses =
+                Vec::from_iter(self.endings.iter().map(|(ending, _)| ending.to_string()));
+            event.data(DataKey::Statuses, statuses.join(", "));
+        }
+        if !self.request_ids.is_empty() {
+            event.data(DataKey::RequestIds, self.request_ids.join(", "));
         }
     }
 }
