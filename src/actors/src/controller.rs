@@ -28,7 +28,7 @@ use crate::{
     rollouts::{
         attachments::AttachmentsTask, calendar::CalendarTask,
         failing_requests::FailingRequestsTask, instances::InstancesTask, new_errors::NewErrorsTask,
-        rollout::RolloutReconciler,
+        rollout::RolloutReconciler, watch::WatchTask,
     },
 };
 use swell_values::{
@@ -49,6 +49,7 @@ pub(crate) enum Controller {
     Sweep,
     Bundles,
     FailingRequests,
+    Watch,
     Instances,
     NewErrors,
     Calendar,
@@ -79,6 +80,7 @@ impl Controller {
             | Controller::Sweep
             | Controller::Bundles
             | Controller::FailingRequests
+            | Controller::Watch
             | Controller::Instances
             | Controller::NewErrors
             | Controller::Calendar
@@ -141,6 +143,9 @@ impl Controller {
                     supervisor,
                 )
                 .await
+            }
+            Controller::Watch => {
+                reconciler::spawn(Periodic::new(WatchTask::default()), context, supervisor).await
             }
             Controller::Instances => {
                 reconciler::spawn(Periodic::new(InstancesTask::default()), context, supervisor)

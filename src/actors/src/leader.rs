@@ -421,6 +421,7 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::Sweep,
         Controller::Bundles,
         Controller::FailingRequests,
+        Controller::Watch,
         Controller::Instances,
         Controller::NewErrors,
         Controller::Calendar,

@@ -31,6 +31,7 @@
 //!    ├─ Bundles           merges the bundles of hosted repositories
 //!    ├─ FailingRequests   records which deployments fail their users' requests
 //!    ├─ NewErrors         stores the errors that only a rollout's new release prints
+//!    ├─ Watch             looks into failures that rise after a switch or a flag's change
 //!    ├─ Calendar          advances freeze windows, queues scheduled tasks, assigns runs to targets
 //!    ├─ Attachments       attaches the deployments that a restore found unchanged
 //!    ├─ Instances         moves the instances of lost targets, and replaces unhealthy ones

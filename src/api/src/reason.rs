@@ -275,6 +275,11 @@ pub fn why(rollout: &RolloutHead) -> Option<String> {
             Some(format!("an upload claims to be of {branch}, which deploys automatically"))
         }
         StartReason::Follows(other) => Some(format!("{} follows {other}", rollout.environment)),
+        StartReason::Watch { rollout: watched, evidence: found } => {
+            let reversed =
+                Compared { new: compared.old.clone(), old: compared.new.clone(), settings: None };
+            Some(format!("after {watched} had ended, {}", evidence(found, &reversed)))
+        }
     };
     rollout.rollback_reason.as_ref().map(|reason| rollback(reason, compared)).or(ended).or(started)
 }
@@ -515,6 +520,7 @@ pub fn event_why(event: &Event) -> Option<String> {
         return Some(format!("{rejection}: {}", rejection.hint()));
     }
     if let Some(sentence) = fleet_sentence(event)
+        .or_else(|| crate::traffic::watch::event_sentence(event))
         .or_else(|| crate::access::secret::secret_sentence(event))
         .or_else(|| crate::processes::event_sentence(event))
         .or_else(|| event_sentence(event))

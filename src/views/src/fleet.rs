@@ -7,7 +7,7 @@ use swell_api::{
         DeploymentView, EnvironmentView, FreezeView, PastView, QuarantinedView, targets::TargetSet,
     },
     open::Open,
-    traffic::{RecentTrafficView, SplitView, judgment::Compared},
+    traffic::{RecentTrafficView, SplitView, judgment::Compared, watch::FlagWarningView},
 };
 use swell_records::{
     domain::{Domain, Maintenance},
@@ -22,6 +22,7 @@ use crate::{
     detachment::detachment_view,
     health::{health_view, restart_view},
     targets::target_set,
+    watch::watch_view,
 };
 
 /// The environment with the names of at most `named_max` targets.
@@ -96,6 +97,8 @@ pub fn deployment_view<T: ReadTables>(
         health: health_view(tables, &deployment, connected)?,
         traffic: RecentTrafficView::of(&deployment, recent),
         split: SplitView::present(&deployment),
+        watch: watch_view(&deployment),
+        flag_warning: FlagWarningView::of(&deployment),
         detached: Comparison::of(tables, &deployment)?.as_ref().map(detachment_view),
         restart: deployment
             .restart

@@ -24,4 +24,5 @@ pub mod task;
 pub mod team;
 mod tests;
 pub mod wait;
+mod watch;
 pub mod why;

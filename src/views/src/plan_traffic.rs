@@ -35,6 +35,11 @@ pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settin
     if settings.unsplit.is_none() {
         text += &format!(", at {} of the traffic", step.weight);
     }
+    if step.gate == Gate::Bake
+        && let Some(why) = swell_api::traffic::watch::fitted_because(settings)
+    {
+        text += &format!(", because {why}");
+    }
     if !step.checks.is_empty() {
         let mut names: Vec<&str> = step.checks.iter().map(|check| check.name()).collect();
         names.sort_unstable();
@@ -76,7 +81,7 @@ fn analysis(Settings { analysis, .. }: &Settings, bake: &Step) -> String {
     let limits = format!("{errors} times the old one's error rate, or {latency} times its latency");
     if bake.weight == Weight::ALL {
         return format!(
-            "analysis: the rollout pauses if the new release has {limits}, and goes back if it is far worse{effect}"
+            "analysis: some users go back for a comparison if the new release has {limits}{effect}"
         );
     }
     format!("analysis: the new release fails at {limits}{effect}")

@@ -142,7 +142,7 @@ fn page_of(client: &Client, id: u32) -> String {
 fn user_changes_release_once_and_only_testers_choose_theirs() {
     require_root();
     let (dev, mut shop) = Shop::on_targets(2);
-    shop.push(&dev, GOOD, "sticky = { header = \"x-user-id\" }");
+    shop.push(&dev, GOOD, "bake = '5m'\nsticky = { header = \"x-user-id\" }");
 
     let mut met: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     let mut on_new = Vec::new();
@@ -224,7 +224,7 @@ fn without_servers_the_split_holds_and_the_fuse_takes_users_from_a_broken_canary
     require_root();
     let (dev, mut shop) = Shop::on_targets(2);
     let users = users(dev.gateway);
-    shop.push(&dev, GOOD, "");
+    shop.push(&dev, GOOD, "bake = '5m'");
     shop.on_trial(&dev);
 
     let (_, canary) = instances(&dev).into_iter().find(|(release, _)| release == "shop@2").unwrap();

@@ -26,6 +26,8 @@ class Handler(BaseHTTPRequestHandler):
             failing = 1.0
         elif self.path == "/?fail":
             status = 500
+        elif self.path == "/recover":
+            failing = 0.0
         elif self.path == "/hang":
             os.kill(os.getpid(), signal.SIGSTOP)
         elif self.path.startswith("/probe/"):

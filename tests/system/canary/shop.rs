@@ -44,6 +44,23 @@ impl Shop {
 
     /// Creates the pipeline and its environment, and deploys a good first version.
     pub fn deployed(client: &Client) -> Self {
+        let mut shop = Self::created(client);
+        let first = shop.deploy(client, GOOD, r#"bake = "0s""#);
+        assert_eq!(first["state"], "deployed", "{first:#}");
+        shop.wait_until_served(client, client.gateway);
+        shop
+    }
+
+    /// Starts `swell dev` with one target, and deploys a first version with all defaults. Sends no
+    /// request.
+    pub fn starting_with(behavior: Behavior) -> (Dev, Self) {
+        let dev = Dev::start(1);
+        let mut shop = Self::created(&dev);
+        assert_eq!(shop.deploy(&dev, behavior, "")["state"], "deployed");
+        (dev, shop)
+    }
+
+    fn created(client: &Client) -> Self {
         if client.try_get("/v1/environments/production").is_none() {
             client.ok(&["env", "create", "production"]);
         }
@@ -53,12 +70,7 @@ impl Shop {
         let source = client.folder.path().join("shop-source");
         std::fs::create_dir(&source).unwrap();
         std::fs::write(source.join("shop.py"), include_str!("shop.py")).unwrap();
-        let mut shop =
-            Self { repo: Repo::of(client.folder.path(), "shop-work", &source), pushes: 0 };
-        let first = shop.deploy(client, GOOD, r#"bake = "0s""#);
-        assert_eq!(first["state"], "deployed", "{first:#}");
-        shop.wait_until_served(client, client.gateway);
-        shop
+        Self { repo: Repo::of(client.folder.path(), "shop-work", &source), pushes: 0 }
     }
 
     /// Waits until `gateway` answers with the latest version.

@@ -15,11 +15,12 @@ use swell_records::{
     change::{AppliedBatch, Change},
     event::DataKey,
     pipeline::{Pipeline, Source},
+    rollout::{Deployment, deployment_key},
     tables::{KeyPart, ReadTables, Scan, Table, TablesError},
 };
 use swell_rules::rollout::decide::ChangedInputs;
 use swell_values::{
-    ids::{BuildId, PipelineName, RolloutId},
+    ids::{BuildId, DeploymentId, PipelineName, RolloutId},
     subject::Subject,
 };
 
@@ -48,6 +49,8 @@ pub(crate) struct LeaderProjections {
     pub rollouts: OpenRollouts,
     pub presence: Presence,
     pub moved_refs: MovedRefs,
+    /// The deployments whose release or flags are being watched.
+    pub watched: BTreeSet<DeploymentId>,
     /// The pipelines of each repository, with the path of their pipeline file.
     pipelines: BTreeMap<Source, BTreeMap<PipelineName, String>>,
 }
@@ -63,9 +66,13 @@ impl LeaderProjections {
             rollouts: OpenRollouts::from_tables(tables)?,
             presence: Presence::from_tables(tables)?,
             moved_refs: MovedRefs::from_tables(tables)?,
+            watched: BTreeSet::new(),
             pipelines: BTreeMap::new(),
         };
         tables.for_each(Scan::all(), |pipeline: Pipeline| projections.add_pipeline(&pipeline))?;
+        tables.for_each(Scan::all(), |deployment: Deployment| {
+            projections.note_watches(&deployment)
+        })?;
         Ok(projections)
     }
 
@@ -85,6 +92,13 @@ impl LeaderProjections {
         let mut pushed = BTreeSet::new();
         for change in &batch.changes {
             self.add_affected(change, &mut affected);
+            match change {
+                Change::Deployment(deployment) => self.note_watches(deployment),
+                Change::Removed(Table::Deployments, key) => {
+                    self.watched.retain(|id| deployment_key(&id.environment, &id.pipeline) != *key)
+                }
+                _ => {}
+            }
             pushed.extend(moved_by(change).map(|(repository, _)| Source::Hosted(repository)));
         }
 
@@ -139,6 +153,14 @@ impl LeaderProjections {
                 affected.pipelines.insert(deployment.pipeline.clone());
             }
             _ => {}
+        }
+    }
+
+    fn note_watches(&mut self, deployment: &Deployment) {
+        if deployment.open_watch().is_some() || deployment.flag_watch.is_some() {
+            self.watched.insert(deployment.id());
+        } else {
+            self.watched.remove(&deployment.id());
         }
     }
 

@@ -7,3 +7,4 @@ pub mod instances;
 pub mod new_errors;
 pub mod rollout;
 pub mod stragglers;
+pub mod watch;

@@ -225,6 +225,7 @@ impl Reconciler for RolloutReconciler {
                     context.propose(Self::NAME, action).await?;
                 }
                 Step::Plan(rollout) => {
+                    let traffic = checks::recent_requests(context, &rollout).await?;
                     let mut secret = Digest::default();
                     getrandom::fill(&mut secret.0).map_err(ReconcileError::Random)?;
                     let Some(action) =
@@ -232,7 +233,12 @@ impl Reconciler for RolloutReconciler {
                     else {
                         return Ok(Requeue::Done);
                     };
-                    match context.propose(Self::NAME, action?).await {
+                    let mut action = action?;
+                    if let RolloutAction::Start { recent, .. } = &mut action {
+                        *recent = traffic;
+                    }
+
+                    match context.propose(Self::NAME, action).await {
                         Ok(_) => {}
                         // A constantly changing fleet makes plans outdated. That is not a failure,
                         // but pause before planning again.

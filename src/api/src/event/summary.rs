@@ -70,6 +70,27 @@ pub fn summary(event: &Event) -> String {
         EventKind::RolloutApproved => rollout("was approved"),
         EventKind::RolloutFreezeOverridden => rollout("may begin during the freeze"),
         EventKind::RolloutBakesSkipped => rollout("skips its bakes"),
+        EventKind::RolloutBakeChanged => rollout("changed the length of its bake"),
+        EventKind::RolloutRecheckStarted => {
+            format!("{release} is compared with the old release again in {environment}")
+        }
+        EventKind::RolloutRecheckHeld => {
+            format!("{release} has only half of the users in {environment}, and needs a decision")
+        }
+        EventKind::RolloutRecheckEnded => {
+            format!("{release} was compared again in {environment}, and keeps its users")
+        }
+        EventKind::RolloutRecheckSkipped => {
+            format!("Failures of {release} rose in {environment}, and it is not rolled back")
+        }
+        EventKind::RolloutReleaseKept => format!("{release} was given all users in {environment}"),
+        EventKind::RolloutWatchFailed => {
+            format!("{release} failed in {environment} after its rollout, and is rolled back")
+        }
+        EventKind::FlagSuspected => {
+            let flag = data(DataKey::Flag);
+            format!("Failures of {pipeline} in {name} rose after flag {flag} changed")
+        }
         EventKind::EnvironmentRotationQueued => {
             format!("A rotated secret waits for the rollouts of {pipeline} in {name}")
         }

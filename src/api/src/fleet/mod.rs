@@ -39,7 +39,10 @@ use crate::{
     access::protection::{FreezeWindowView, ProtectionView, StatementView},
     open::Open,
     traffic::domain::MaintenanceView,
-    traffic::{RecentTrafficView, SplitView},
+    traffic::{
+        RecentTrafficView, SplitView,
+        watch::{FlagWarningView, WatchView},
+    },
 };
 
 /// Maximum number of a gateway's environments or services that are listed by name.
@@ -108,6 +111,10 @@ pub struct DeploymentView {
     /// Traffic split during and after a rollout. Null while one release has all traffic and no
     /// other is kept warm.
     pub split: Option<SplitView>,
+    /// Watch over the latest release. Null unless the old one is warm or the watch rolled back.
+    pub watch: Option<WatchView>,
+    /// Null unless failures rose after a change of flags, and have not ended.
+    pub flag_warning: Option<FlagWarningView>,
     /// The running restart, or otherwise the last one.
     pub restart: Option<RestartView>,
     /// Id of the open rollout.

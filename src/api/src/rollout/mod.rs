@@ -35,6 +35,7 @@ use crate::{
     traffic::{
         ArmView, GateKind, RolloutTrafficView, SplitView, StepView, TrafficEvidenceView,
         judgment::{self, Compared},
+        watch::WatchView,
     },
 };
 
@@ -102,6 +103,8 @@ pub struct RolloutView {
     /// Whether this is a rollback that has already moved all traffic to its release, even if
     /// targets are still being changed.
     pub traffic_returned: bool,
+    /// Watch over the release after it reached all users. Null before that, and once it is over.
+    pub watch: Option<WatchView>,
     /// Waves in order; empty in lists.
     pub waves: Vec<WaveView>,
     /// Verdicts of the gates so far.
@@ -386,6 +389,7 @@ impl RolloutView {
             not_judged: judgment::not_judged(rollout),
             traffic: None,
             traffic_returned: false,
+            watch: None,
             gate: at_gate.then(|| GateView {
                 gate: Open::Known(rollout.gate.into()),
                 elapsed_ms: rollout.elapsed.0,

@@ -5,6 +5,7 @@ pub mod analysis;
 pub mod concern;
 pub mod domain;
 pub mod judgment;
+pub mod watch;
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(crate) fn percent(weight: Weight) -> f64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SplitState {
-    /// The rollout is running.
+    /// The rollout is running, or the watch after it has moved some users back.
     Trial,
     /// The new release has all traffic, and the old one is kept warm.
     Complete,
@@ -70,7 +71,7 @@ impl SplitView {
     fn of(split: &Split) -> Self {
         let regions = split.trial().into_iter().flat_map(|trial| &trial.regions);
         let phase = match split.phase {
-            SplitPhase::Trial(_) => SplitState::Trial,
+            SplitPhase::Trial(_) | SplitPhase::Recheck { .. } => SplitState::Trial,
             SplitPhase::Complete { .. } => SplitState::Complete,
             SplitPhase::Withdrawn => SplitState::Withdrawn,
         };

@@ -137,10 +137,26 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
     for lines in deployments.iter().filter_map(failed_first_deploy_lines) {
         out += &format!("\n{lines}");
     }
+    out.extend(deployments.iter().map(watch_lines));
     out.extend(deployments.iter().map(maintenance_lines));
     out.extend(deployments.iter().map(kept_domains_lines));
     out.extend(deployments.iter().map(hold_lines));
     out.extend(deployments.iter().map(rotation_line));
+    out
+}
+
+/// A paragraph for each finding of the watch over the release and its flags.
+fn watch_lines(deployment: &DeploymentView) -> String {
+    let DeploymentView { pipeline, environment, watch, flag_warning, .. } = deployment;
+    let mut out = String::new();
+    if let Some(watch) = watch.as_ref().filter(|watch| watch.is_notable()) {
+        out += &format!("\n{pipeline} in {environment}: {}\n", watch.summary);
+        out.extend(watch.hint.iter().map(|hint| format!("  hint: {hint}\n")));
+    }
+    if let Some(warning) = flag_warning {
+        out += &format!("\n{pipeline} in {environment}: {}\n", warning.summary);
+        out += &format!("  hint: {}\n", warning.hint);
+    }
     out
 }
 
@@ -192,6 +208,7 @@ pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
     let DeploymentView { pipeline, environment, health, .. } = deployment;
     let mut out = sentence(deployment) + "\n";
     out.extend(health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
+    out += watch_lines(deployment).trim_start();
     out += maintenance_lines(deployment).trim_start();
     out += hold_lines(deployment).trim_start();
     for version in &health.versions {

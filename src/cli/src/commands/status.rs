@@ -217,6 +217,7 @@ fn with_rollout_details(mut out: String, rollout: &RolloutView, now: u64) -> Str
             "traffic",
             traffic::position(rollout).into_iter().chain(warm).collect::<Vec<_>>().join("; "),
         ),
+        ("watch", rollout.watch.as_ref().map(|watch| watch.summary.clone()).unwrap_or_default()),
         ("note", rollout.not_judged.clone().unwrap_or_default()),
         ("paused", pause),
         (if is_blocked { "blocked" } else { "waiting for" }, waits_for),

@@ -9,10 +9,11 @@ use crate::{app::App, input::Body, problem::Problem};
 use swell_api::rollout::{plan::PlanView, requests::CreatePlan};
 use swell_records::{
     pipeline::{Pipeline, Source},
-    rollout::Purpose,
+    rollout::{Deployment, Purpose},
     tables::{ReadTables as _, key},
 };
-use swell_rules::rollout::planning::planned;
+use swell_rules::rollout::planning::planned_for_traffic;
+use swell_values::ids::DeploymentId;
 use swell_views::plan::plan_view;
 use swell_wire::routing::traffic::RecentTotals;
 
@@ -58,7 +59,9 @@ pub async fn create(
             }
         };
 
-        let planned = planned(view, &environment, &release, purpose)?;
+        let deployment = Deployment::load(view, &DeploymentId::new(&pipeline, &environment))?;
+        let traffic = recent.of_serving_releases(&deployment).figures().into();
+        let planned = planned_for_traffic(view, &environment, &release, purpose, Some(traffic))?;
         let release = releases::of(view, &release)?;
         let pipeline: Option<Pipeline> = view.get(&key(pipeline.as_str()))?;
         Ok((

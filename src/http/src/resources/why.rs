@@ -121,13 +121,21 @@ fn of_rollout(
     } else {
         circumstance_hint(view, rollout)?.or_else(|| reason::verdict_hint(rollout))
     };
+    let watch =
+        shown.watch.as_ref().filter(|watch| watch.is_notable() && !rollout.has_failed_a_gate());
+    let hint = watch.and_then(|watch| watch.hint.clone()).or(hint);
     let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);
     let now =
         shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
 
+    let summary = match watch {
+        Some(watch) if shown.ended => format!("{id} has ended; {}", watch.summary),
+        Some(watch) => format!("{id} is {}; {}", shown.state, watch.summary),
+        None => sentence(id, &format!("is {}", shown.state), because),
+    };
     Ok(WhyView {
         id: id.to_string(),
-        summary: sentence(id, &format!("is {}", shown.state), because) + &now.unwrap_or_default(),
+        summary: summary + &now.unwrap_or_default(),
         hint,
         events: newest.events.into_iter().map(EventView::from).collect(),
         events_truncated: newest.is_truncated,

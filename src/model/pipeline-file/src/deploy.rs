@@ -63,9 +63,15 @@ pub struct Deploy {
     #[schemars(with = "written_forms::AmountText")]
     pub max_failures: Amount,
     /// How long each wave is watched after its targets are healthy (0s to 7d). The last wave bakes
-    /// only if its traffic is split or there are `gates`. Default: 5m, or 0s for "rolling".
+    /// only if its traffic is split, there are `gates`, or it is the only wave of a worker.
+    /// Default: 5m, or 0s for "rolling". Without `bake`, `waves`, `traffic` and `gates`, the bakes
+    /// on up to three targets are fitted to the traffic.
     #[schemars(with = "written_forms::DurationText")]
     pub bake: Millis,
+    /// Whether the file sets `bake` or `waves`, although only to their defaults.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub repeats_default_pace: bool,
     /// Time within which each batch of targets must become healthy (1s to 1d). Default: one minute
     /// to fetch the release, plus
     /// `stop.drain + stop.timeout + health.start_timeout + health.min_healthy` of the slowest
@@ -107,6 +113,16 @@ fn canary_waves() -> Vec<Amount> {
     vec![Amount::Count(1), share(1000), share(5000), share(10_000)]
 }
 
+/// The waves and the bake of a file that sets neither.
+fn default_pace(strategy: Strategy) -> (Vec<Amount>, Millis) {
+    let default = Deploy::default();
+    match strategy {
+        Strategy::Canary => (default.waves, default.bake),
+        Strategy::BlueGreen => (vec![share(10_000)], default.bake),
+        Strategy::Rolling => (vec![share(10_000)], Millis(0)),
+    }
+}
+
 const fn share(basis_points: u32) -> Amount {
     Amount::Share(BasisPoints(basis_points))
 }
@@ -124,6 +140,7 @@ impl Default for Deploy {
             max_unavailable: share(1000),
             max_failures: Amount::Count(0),
             bake: Millis::from_secs(300),
+            repeats_default_pace: false,
             deadline: None,
             analysis: None,
             sticky: None,
@@ -148,6 +165,16 @@ impl Deploy {
             || glob_set(&valid).ok().flatten().is_some_and(|globs| globs.is_match(branch))
     }
 
+    /// Whether the file chooses its waves or bakes, or has gates that rely on them.
+    pub fn sets_pace(&self) -> bool {
+        let (waves, bake) = default_pace(self.strategy);
+        self.repeats_default_pace
+            || self.waves != waves
+            || self.bake != bake
+            || !self.traffic.is_empty()
+            || !self.gates.is_empty()
+    }
+
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let default = Self::default();
@@ -157,20 +184,20 @@ impl Deploy {
             ("rolling", Strategy::Rolling),
         ];
         let strategy = section.or("strategy", default.strategy, |value| value.word(&strategies));
-        let (waves, bake) = match strategy {
-            Strategy::Canary => (default.waves, default.bake),
-            Strategy::BlueGreen => (vec![share(10_000)], default.bake),
-            Strategy::Rolling => (vec![share(10_000)], Millis(0)),
-        };
+        let (waves, bake) = default_pace(strategy);
         let day = Millis::from_secs(24 * 3600);
         let week = Millis::from_secs(7 * 24 * 3600);
 
-        let deploy = Self {
+        let mut has_pace = false;
+        let mut deploy = Self {
             auto: section
                 .or("auto", default.auto, |value| value.texts(r#"["main"]"#, BRANCHES_MAX)),
             follows: section.opt("follows", |value| value.parsed(r#""staging""#)),
             strategy,
-            waves: section.or("waves", waves, |value| read_waves(&value)),
+            waves: section.or("waves", waves, |value| {
+                has_pace = true;
+                read_waves(&value)
+            }),
             traffic: section.or("traffic", default.traffic, |value| read_traffic(&value)),
             order: section.or("order", default.order, Order::read),
             spread: section.or("spread", default.spread, |value| {
@@ -179,7 +206,11 @@ impl Deploy {
             max_unavailable: section
                 .or("max_unavailable", default.max_unavailable, |value| read_positive(&value)),
             max_failures: section.or("max_failures", default.max_failures, |value| value.amount()),
-            bake: section.or("bake", bake, |value| value.duration(Millis(0), week)),
+            bake: section.or("bake", bake, |value| {
+                has_pace = true;
+                value.duration(Millis(0), week)
+            }),
+            repeats_default_pace: false,
             deadline: section.opt("deadline", |value| value.duration(Millis::from_secs(1), day)),
             analysis: section.opt("analysis", Analysis::read),
             sticky: section.opt("sticky", Sticky::read),
@@ -197,6 +228,7 @@ impl Deploy {
             rollback: section.or("rollback", default.rollback, Rollback::read),
         };
         section.finish();
+        deploy.repeats_default_pace = has_pace && !deploy.sets_pace();
         Some(deploy)
     }
 }

@@ -1,6 +1,7 @@
 //! The record that a deployment fails its users.
 
 use serde::{Deserialize, Serialize};
+use swell_analysis::Figures;
 
 /// The request counts of a deployment for the minute in which its requests began to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,4 +27,32 @@ pub enum RequestFault {
         /// Whether another release has answered enough requests to show that it does not fail.
         is_other_sound: bool,
     },
+}
+
+/// A number of requests, and how many of them failed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureRate {
+    pub requests: u64,
+    pub errors: u64,
+}
+
+impl FailureRate {
+    /// The share of failed requests, from 0 to 1. Zero without requests.
+    pub fn share(self) -> f64 {
+        self.errors as f64 / self.requests.max(1) as f64
+    }
+
+    /// Adds up the figures of several services.
+    pub fn sum(all: impl Iterator<Item = Figures>) -> Self {
+        all.fold(Self::default(), |sum, figures| Self {
+            requests: sum.requests.saturating_add(figures.requests),
+            errors: sum.errors.saturating_add(figures.errors),
+        })
+    }
+}
+
+impl From<Figures> for FailureRate {
+    fn from(figures: Figures) -> Self {
+        Self { requests: figures.requests, errors: figures.errors }
+    }
 }

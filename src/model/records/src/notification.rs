@@ -125,7 +125,12 @@ impl Topic {
             | EventKind::ConditionEnded => &[Self::Condition],
             EventKind::RolloutWarned => &[Self::Warning],
             EventKind::RolloutDeployed => &[Self::Deploy],
-            EventKind::EnvironmentRequestsFailing => &[Self::FailingRequests],
+            EventKind::RolloutWatchFailed => &[Self::Rollback],
+            EventKind::RolloutRecheckHeld => &[Self::Approval],
+            EventKind::EnvironmentRequestsFailing
+            | EventKind::RolloutRecheckEnded
+            | EventKind::RolloutRecheckSkipped
+            | EventKind::FlagSuspected => &[Self::FailingRequests],
             _ => &[],
         }
     }

@@ -4,11 +4,14 @@ use swell_analysis::{Figures, is_failing};
 use swell_records::{
     failing_requests::{FailingRequests, RequestFault},
     fleet::EnvironmentAction,
-    rollout::{Deployment, Purpose, RestartState, RolloutHead, default_goal, irreversible_since},
+    rollout::{
+        Deployment, Purpose, RestartState, RolloutHead, default_goal, irreversible_since,
+        watch::{ReturnCause, WatchOutcome},
+    },
     tables::{ReadTables, TablesError, key},
 };
 use swell_values::{
-    ids::{ReleaseId, RolloutId},
+    ids::{FlagName, ReleaseId, RolloutId},
     units::{Millis, Timestamp},
 };
 use swell_wire::routing::traffic::{RECENT_WINDOW, RecentTotals};
@@ -108,6 +111,10 @@ pub enum Advice {
     Promote(RolloutId),
     /// The old release fails, and too little is known about the release of this rollout.
     AwaitRollout(RolloutId),
+    /// The watch after this rollout has moved users back.
+    AwaitWatch(RolloutId),
+    /// The failures rose after this flag had changed.
+    UndoFlag(FlagName),
     /// This rollout is already going back.
     AwaitRollback(RolloutId),
     /// Both releases of a rollout fail, so the cause is probably in neither.
@@ -130,6 +137,9 @@ impl Advice {
             return Ok(Self::RestoreInstances);
         }
 
+        if let Some(advice) = Self::of_watches(deployment) {
+            return Ok(advice);
+        }
         if let Some(id) = deployment.rollback.or(deployment.rollout)
             && let Some(rollout) = tables.get::<RolloutHead>(&key(id.0))?
             && let Some(advice) = Self::during(&rollout, fault)
@@ -144,6 +154,22 @@ impl Advice {
             None => Self::RollBack,
             irreversible => Self::DeployFix { irreversible },
         })
+    }
+
+    /// The advice if a watch knows more about the cause.
+    fn of_watches(deployment: &Deployment) -> Option<Self> {
+        let suspect =
+            deployment.flag_watch.as_ref().and_then(|watch| watch.suspects().first().copied());
+        if let Some(flag) = suspect {
+            return Some(Self::UndoFlag(flag.clone()));
+        }
+
+        let watch = deployment.open_watch()?;
+        if deployment.recheck().is_some() {
+            return Some(Self::AwaitWatch(watch.rollout));
+        }
+        let is_shared = watch.outcome == Some(WatchOutcome::Returned(ReturnCause::OldIsNoBetter));
+        is_shared.then_some(Self::FindSharedCause)
     }
 
     /// The advice while `rollout` runs. `None` if its release may be the cause.

@@ -55,6 +55,7 @@ pub mod push;
 pub mod release;
 pub mod repository;
 pub mod restore;
+pub mod rise;
 pub mod rollout;
 pub mod routing;
 pub mod secret;

@@ -21,8 +21,9 @@ use swell_values::{
 
 use crate::{
     access::{Permission, Resource, Rights},
+    copies,
     health::DeploymentHealth,
-    ownership, copies, trust,
+    ownership, trust,
 };
 
 /// Rejects a release that could never enter `environment`, even after waiting or with approvals.
@@ -203,6 +204,7 @@ pub fn promotion_left<T: ReadTables>(
     // The healthy time restarts when healing had to replace instances that hung.
     let since = there.healing.as_ref().map_or(since, |healing| healing.at.max(since));
     let is_healthy = there.failing.is_none()
+        && there.recheck().is_none()
         && DeploymentHealth::of(tables, &there, &connected(tables)?)?.state()
             == HealthState::Healthy;
     Ok(is_healthy.then(|| Millis(healthy_for.0.saturating_sub(now.since(since).0))))

@@ -14,7 +14,7 @@ const IMPOSSIBLE: [(RolloutState, RolloutState); 1] =
     [(RolloutState::CanaryCheck, RolloutState::Failed)];
 
 /// Faults and actions that histories count.
-pub const HAPPENINGS: [&str; 70] = [
+pub const HAPPENINGS: [&str; 76] = [
     "agent moved to another server",
     "agent restarted",
     "all servers away",
@@ -49,6 +49,10 @@ pub const HAPPENINGS: [&str; 70] = [
     "pipeline undeployed",
     "presence of a silent server taken away",
     "quarantine cleared",
+    "recheck begun",
+    "recheck held",
+    "recheck returned its users",
+    "recheck went to half",
     "release suspect",
     "removed target joined anew",
     "report of a replaced session",
@@ -85,6 +89,8 @@ pub const HAPPENINGS: [&str; 70] = [
     "wall clock jumped back",
     "warm instance taken back",
     "warm time ended",
+    "watch only alerted",
+    "watch rolled back",
 ];
 
 /// All transitions of builds and rollouts that can happen.

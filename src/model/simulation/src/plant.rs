@@ -80,7 +80,7 @@ pub enum Plant {
 }
 
 impl Plant {
-    pub const ALL: [Plant; 45] = [
+    pub const ALL: [Plant; 47] = [
         Plant::Concurrency,
         Plant::TwoAttempts,
         Plant::StaleEpoch,
@@ -121,6 +121,8 @@ impl Plant {
         Plant::Removed(Check::LastInstancesStay),
         Plant::Removed(Check::LostInstancesLeave),
         Plant::Removed(Check::HealthyShare),
+        Plant::Removed(Check::RechecksBounded),
+        Plant::Removed(Check::WatchSparesIrreversible),
         Plant::Removed(Check::WarmNeedsSplit),
         Plant::Removed(Check::ConnectedIsNotLost),
         Plant::Removed(Check::ReportOrder),
@@ -136,7 +138,7 @@ impl Plant {
 
     /// Whether the bug shows only where traffic is split.
     pub fn needs_a_split(self) -> bool {
-        self == Plant::UncheckedStep || ["14:", "15:"].contains(&self.notice())
+        self == Plant::UncheckedStep || ["14:", "15:", "watch:"].contains(&self.notice())
     }
 
     /// The prefix of the failure message that detects the bug. It is the number of the invariant,
@@ -168,6 +170,7 @@ impl Plant {
             | Plant::Removed(Check::Clock | Check::ClockConfirmation) => "time:",
             Plant::LateTruth | Plant::Removed(Check::ReportOrder) => "reports:",
             Plant::Removed(Check::ConnectedIsNotLost) => "lost:",
+            Plant::Removed(Check::RechecksBounded | Check::WatchSparesIrreversible) => "watch:",
             Plant::Stuck => "liveness:",
             Plant::Removed(check) => {
                 unreachable!("{check:?} is planted by the simulation of identities")

@@ -171,6 +171,9 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         | RolloutAction::Warn { rollout, .. }
         | RolloutAction::RecordNewErrors { rollout, .. }
         | RolloutAction::BeginRound { rollout, .. }
+        | RolloutAction::Watch { rollout, .. }
+        | RolloutAction::RefitBake { rollout, .. }
+        | RolloutAction::PassFix { rollout, .. }
         | RolloutAction::RevertTargets { rollout, .. }
         | RolloutAction::FinishRollback { rollout, .. }
         | RolloutAction::Pause { rollout, .. }

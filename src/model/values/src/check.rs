@@ -38,6 +38,10 @@ pub enum Check {
     LostInstancesLeave,
     /// The new release's traffic weight is at most the share of targets that are healthy on it.
     HealthyShare,
+    /// The watch moves users back at most twice for one rollout.
+    RechecksBounded,
+    /// The watch takes no users from an irreversible release.
+    WatchSparesIrreversible,
     /// A warm instance is in the routes only while the split names its release.
     #[cfg(any(test, feature = "testing"))]
     WarmNeedsSplit,

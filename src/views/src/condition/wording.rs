@@ -7,7 +7,7 @@ use swell_api::{
         services::{shortfall_remedy, shortfall_why},
     },
     reason,
-    traffic::judgment,
+    traffic::{judgment, watch},
 };
 use swell_records::{
     cluster::actor_failure::ActorFailure,
@@ -75,6 +75,11 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
             Wording::new(format!("{} fails its users", named(deployment)), advice(next, deployment))
                 .detail(format!("{failed} failed in one minute"))
         }
+        Cause::TrafficHeld { deployment, rollout, cause } => Wording::new(
+            format!("Half of the users of {} stay on the old release", named(deployment)),
+            watch::held_hint(deployment, &rollout.to_string()),
+        )
+        .detail(watch::cause_of(cause.name())),
         Cause::FirstDeployFailed {
             deployment: DeploymentId { pipeline, environment },
             rollout,
@@ -225,6 +230,13 @@ pub(crate) fn advice(advice: &Advice, deployment: &DeploymentId) -> String {
         Advice::AwaitRollout(id) => format!(
             "the errors come from the old release; if the new one is the fix, \
              run `swell promote {id} --all --why TEXT`"
+        ),
+        Advice::AwaitWatch(id) => {
+            format!("some users are back on the old release; see `swell why {id}`")
+        }
+        Advice::UndoFlag(flag) => format!(
+            "flag {flag} changed just before; {}",
+            watch::undo_hint(deployment, flag.as_str())
         ),
         Advice::AwaitRollback(id) => format!("a rollback is running; see `swell status {id}`"),
         Advice::FindSharedCause => format!("both releases fail; look for a shared cause in {logs}"),

@@ -29,6 +29,7 @@ use swell_rules::{
 use crate::{
     health::health_after,
     targets::{name_of, target_set},
+    watch::watch_view,
 };
 
 /// How many targets of a wave are listed by name.
@@ -47,6 +48,7 @@ pub fn add_deployment<T: ReadTables>(
     deployment: Option<&Deployment>,
 ) -> Result<(), TablesError> {
     view.add_split(rollout, deployment);
+    view.watch = deployment.and_then(watch_view).filter(|watch| watch.rollout == view.id);
 
     let hold = deployment.and_then(|deployment| deployment.hold.as_ref());
     let may_deploy = rollout.state == RolloutState::Blocked || rollout.state.is_forward();

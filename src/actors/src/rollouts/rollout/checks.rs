@@ -7,8 +7,12 @@ use super::gates::GateTasks;
 use crate::{fleet::sessions::series::BakeSeries, reconcile::leader_context::LeaderContext};
 use swell_artifacts::store::stream_of;
 use swell_records::{
-    rollout::{Deployment, Evidence, RolloutAction, RolloutHead, TrafficEvidence, deployment_key},
-    tables::{ReadTables as _, TablesError},
+    failing_requests::FailureRate,
+    fleet::RegisteredGateway,
+    rollout::{
+        Deployment, Evidence, Purpose, RolloutAction, RolloutHead, TrafficEvidence, deployment_key,
+    },
+    tables::{ReadTables as _, Scan, TablesError},
 };
 use swell_rules::rollout::{
     Stage,
@@ -27,6 +31,26 @@ pub(super) const READ_EVERY: Duration = Duration::from_millis(500);
 
 /// The most points of a series, which is enough for a chart.
 const POINTS_MAX: u64 = 180;
+
+/// The requests of the last minute to the deployment of `rollout`. None while a gateway is away,
+/// since a busy site would look idle, and for a rollback, which must not wait for other servers.
+pub(super) async fn recent_requests(
+    context: &LeaderContext,
+    rollout: &RolloutHead,
+) -> Result<Option<FailureRate>, TablesError> {
+    let connected = context.sessions.connected_gateways();
+    let mut is_complete = true;
+    context.node.view().for_each(Scan::all(), |gateway: RegisteredGateway| {
+        is_complete &= gateway.is_lost || connected.contains(&gateway.id);
+    })?;
+    if !is_complete || rollout.purpose == Purpose::Rollback {
+        return Ok(None);
+    }
+
+    let recent = context.sessions.recent_traffic(Some(rollout.pipeline.clone())).await;
+    let deployment = Deployment::load(&context.node.view(), &rollout.deployment_id())?;
+    Ok(Some(recent.of_serving_releases(&deployment).figures().into()))
+}
 
 /// The readings of one stage of a rollout. Dropping it ends the requests of its gates.
 pub(super) struct Checks {

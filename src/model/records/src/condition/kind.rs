@@ -17,6 +17,8 @@ pub enum ConditionKind {
     NoGateway,
     /// Too many of the users' requests to a deployment fail.
     RequestsFailing,
+    /// Half of the users stay on the old release after a rollout, until a person decides.
+    TrafficHeld,
     /// All instances of a service are on unreachable targets.
     ServiceUnknown,
     /// A service has fewer instances than it should.
@@ -75,6 +77,7 @@ impl ConditionKind {
         Self::ServiceDown,
         Self::NoGateway,
         Self::RequestsFailing,
+        Self::TrafficHeld,
         Self::ServiceUnknown,
         Self::ServiceShort,
         Self::InstancesFailing,
@@ -108,6 +111,7 @@ impl ConditionKind {
             Self::ServiceDown => "service-down",
             Self::NoGateway => "no-gateway",
             Self::RequestsFailing => "requests-failing",
+            Self::TrafficHeld => "traffic-held",
             Self::ServiceUnknown => "service-unknown",
             Self::ServiceShort => "service-short",
             Self::InstancesFailing => "instances-failing",

@@ -324,6 +324,8 @@ names! {
     EnvironmentRotationQueued => "environment.rotation-queued",
     /// A feature flag was created, changed or removed.
     FlagChanged => "flag.changed",
+    /// Failures rose within five minutes of a flag's change.
+    FlagSuspected => "flag.suspected",
     /// A run of a task was created and waits for a target.
     TaskQueued => "task.queued",
     /// An idempotent task runs again because its result is unknown.
@@ -392,6 +394,20 @@ names! {
     RolloutFreezeOverridden => "rollout.freeze-overridden",
     /// A person told a rollout to skip all of its remaining bakes.
     RolloutBakesSkipped => "rollout.bakes-skipped",
+    /// The length of a bake changed, to fit the traffic or because the release ends an outage.
+    RolloutBakeChanged => "rollout.bake-changed",
+    /// A release began to do worse with all traffic, so some users went back to the old release.
+    RolloutRecheckStarted => "rollout.recheck-started",
+    /// Half of the users stay on the old release until a person decides.
+    RolloutRecheckHeld => "rollout.recheck-held",
+    /// A recheck found nothing against the new release, which has all users again.
+    RolloutRecheckEnded => "rollout.recheck-ended",
+    /// Failures rose after the switch, but users may not go back to the old release automatically.
+    RolloutRecheckSkipped => "rollout.recheck-skipped",
+    /// A person ended a recheck, and gave all users to the new release.
+    RolloutReleaseKept => "rollout.release-kept",
+    /// A release proved bad after its rollout had ended, and is rolled back.
+    RolloutWatchFailed => "rollout.watch-failed",
     /// A rollout began to change targets.
     RolloutStarted => "rollout.started",
     /// The canary's targets are healthy, and the rollout began to watch them.

@@ -15,7 +15,7 @@ use swell_values::{
 use super::{
     EnvironmentEdit, PolicyLimits, TargetInfo, observation::TargetReports, outdated::Machine,
 };
-use crate::{build::RunnerInfo, failing_requests::FailingRequests};
+use crate::{build::RunnerInfo, failing_requests::FailingRequests, flag::watch::FlagWatchStep};
 
 /// Actions on environments. Users propose them, unless a variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -96,6 +96,9 @@ pub enum EnvironmentAction {
     /// Stops the old release that `rollout` left warm: `environment.warm-time-ended`. Proposed by
     /// the pipeline's actor.
     StopWarmRelease { name: EnvironmentName, pipeline: PipelineName, rollout: RolloutId },
+    /// Takes a step of the watch after a flag's change: `flag.suspected`. Does nothing unless the
+    /// deployment still has this `revision`. Proposed by the leader.
+    WatchFlags { name: EnvironmentName, pipeline: PipelineName, revision: u64, step: FlagWatchStep },
     /// Records that too many of a deployment's requests have begun to fail, or with `None` that it
     /// has recovered: `environment.requests-failing`, `environment.requests-recovered`. Proposed by
     /// the leader.

@@ -142,6 +142,9 @@ pub struct Clearance {
     /// Who told the rollout to skip its bakes, and why.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bakes_skipped: Option<Statement>,
+    /// The length of the current bake, once the release has shown in it that it ends an outage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortened_bake: Option<Millis>,
     /// The time of the hold that ends when the release is deployed. A later hold stays.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifts_hold_of: Option<Timestamp>,

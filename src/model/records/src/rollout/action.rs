@@ -10,11 +10,12 @@ use swell_values::{
 };
 
 use super::{
-    DeployOptions, Evidence, Purpose, RolloutHead, Verdict,
+    DeployOptions, Evidence, Purpose, RolloutHead, TrafficEvidence, Verdict,
     plan::{Plan, PlanBasis},
     processes::ProcessEvidence,
+    watch::WatchStep,
 };
-use crate::{gate::Gate, rejection::Rejection};
+use crate::{failing_requests::FailureRate, gate::Gate, rejection::Rejection};
 
 /// Actions on rollouts. The rollout's actor proposes them, unless a variant says otherwise. They
 /// are rejected once the rollout has ended.
@@ -57,6 +58,9 @@ pub enum RolloutAction {
         basis: PlanBasis,
         /// Random bytes for the split of traffic.
         secret: Digest,
+        /// The deployment's requests in the last minute. None if the leader cannot know them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        recent: Option<FailureRate>,
     },
     /// Cancels a rollout for which no plan can be made, with the rejection as the reason:
     /// `rollout.canceled`.
@@ -101,6 +105,21 @@ pub enum RolloutAction {
     /// Begins the round of analysis that follows the round `after`, at the traffic share of the
     /// current step. Rejected if `after` is not the latest round.
     BeginRound { rollout: RolloutId, after: u32 },
+    /// Takes a step of the watch, also after the rollout has ended: `rollout.recheck-started`,
+    /// `rollout.recheck-held`, `rollout.recheck-ended`, `rollout.recheck-skipped`,
+    /// `rollout.watch-failed`. Rejected if `round` is not the latest round of analysis.
+    Watch { rollout: RolloutId, round: u32, step: WatchStep },
+    /// Changes the length of a bake that was fitted to other traffic: `rollout.bake-changed`.
+    RefitBake { rollout: RolloutId, has_traffic: bool },
+    /// Passes the analysis because the release ends an outage, and ends the bake after `elapsed`:
+    /// `rollout.gate-judged`, `rollout.bake-changed`.
+    PassFix {
+        rollout: RolloutId,
+        wave: u32,
+        step: u32,
+        elapsed: Millis,
+        evidence: Box<TrafficEvidence>,
+    },
     /// Moves another target into the first wave, and repeats that wave: `rollout.wave-started`.
     /// Rejected unless all targets of the wave have left the environment.
     ReplaceCanary { rollout: RolloutId },
@@ -132,6 +151,8 @@ pub enum RolloutAction {
     /// Passes the current gate without waiting. Proposed by users. Rejected while targets are not
     /// healthy, unless the user forces it and gives a reason. If an irreversible release failed in
     /// the middle of a wave, the rollout continues with that wave: `rollout.resumed`.
+    ///
+    /// Also ends a recheck, even after the rollout has ended: `rollout.release-kept`.
     Promote { rollout: RolloutId, force: bool, why: Option<String> },
     /// Skips the current bake and all later ones: `rollout.bakes-skipped`. Proposed by users, with
     /// a reason. With `force`, it also passes the current gate as a forced promotion does.

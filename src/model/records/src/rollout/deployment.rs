@@ -12,10 +12,13 @@ use swell_values::{
 
 use super::{
     Healing, PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead,
-    RolloutState, Split, SplitPhase, split::Beside,
+    RolloutState, Split, SplitPhase,
+    split::Beside,
+    watch::{Recheck, Watch, WatchOutcome},
 };
 use crate::{
     failing_requests::{FailingRequests, RequestFault},
+    flag::watch::FlagWatch,
     placement::Placement,
     protection::Statement,
     release::ReleaseContent,
@@ -110,6 +113,12 @@ pub struct Deployment {
     /// instance gets traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<Split>,
+    /// The watch over the release of the last rollout that split traffic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<Box<Watch>>,
+    /// Set for a while after a flag has changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub flag_watch: Option<Box<FlagWatch>>,
     /// Set while too many of its users' requests fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing: Option<FailingRequests>,
@@ -207,7 +216,8 @@ impl Deployment {
             return false;
         }
         let is_retained = self.retained.iter().any(|(kept, _)| kept.as_ref() == Some(release));
-        let may_run = is_retained || self.rollout.is_some() || self.is_detached();
+        let may_run =
+            is_retained || self.recheck().is_some() || self.rollout.is_some() || self.is_detached();
         self.stable.as_ref() == Some(release) || may_run && !self.is_quarantined(release)
     }
 
@@ -327,6 +337,8 @@ impl Deployment {
             healing: None,
             placement: Placement::default(),
             split: None,
+            watch: None,
+            flag_watch: None,
             failing: None,
             hold: None,
             rotation: None,
@@ -384,6 +396,24 @@ impl Deployment {
     /// warm.
     pub fn warm_until(&self) -> Option<Timestamp> {
         self.split.as_ref()?.warm_until()
+    }
+
+    /// The watch, from the switch until either release is gone or a person has decided.
+    pub fn open_watch(&self) -> Option<&Watch> {
+        let watch = self.watch.as_deref()?;
+        let split = self.split.as_ref()?;
+        let is_open = split.rollout == watch.rollout
+            && split.phase != SplitPhase::Withdrawn
+            && self.rollback.is_none()
+            && watch.switched_at.is_some()
+            && watch.outcome != Some(WatchOutcome::Kept);
+        is_open.then_some(watch)
+    }
+
+    /// The recheck that has users on the old release now.
+    pub fn recheck(&self) -> Option<&Recheck> {
+        let round = self.split.as_ref()?.trial()?.round.as_ref()?;
+        self.open_watch()?.last_recheck.as_ref().filter(|recheck| recheck.round == round.first)
     }
 
     /// Whether the deployment assigns a release to any targets, or lets them keep one.

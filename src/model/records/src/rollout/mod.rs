@@ -12,6 +12,7 @@ mod restart;
 pub mod split;
 pub mod state;
 mod tally;
+pub mod watch;
 
 pub use self::{
     action::RolloutAction,

@@ -93,6 +93,8 @@ pub enum StartReason {
     /// The release was deployed to the named environment, which the rollout's environment follows
     /// according to the pipeline file.
     Follows(EnvironmentName),
+    /// The watch found the release of `rollout` bad, after that rollout had ended.
+    Watch { rollout: RolloutId, evidence: Box<Evidence> },
 }
 
 impl StartReason {
@@ -100,7 +102,10 @@ impl StartReason {
     pub fn why(&self) -> Option<&String> {
         match self {
             StartReason::Requested(why) => why.as_ref(),
-            StartReason::Branch(_) | StartReason::Upload(_) | StartReason::Follows(_) => None,
+            StartReason::Branch(_)
+            | StartReason::Upload(_)
+            | StartReason::Follows(_)
+            | StartReason::Watch { .. } => None,
         }
     }
 }

@@ -170,7 +170,8 @@ impl RolloutHead {
 
     /// The minimum duration of the current step.
     pub fn step_duration(&self) -> Millis {
-        if self.gate == Gate::Bake { self.settings.bake } else { Millis(0) }
+        let bake = self.clearance.shortened_bake.unwrap_or(self.settings.bake);
+        if self.gate == Gate::Bake { bake } else { Millis(0) }
     }
 
     /// Whether the rollout assigned its release to any target. A release that reached no target is

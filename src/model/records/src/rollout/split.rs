@@ -51,6 +51,9 @@ pub enum SplitPhase {
     Trial(Trial),
     /// The new release has all traffic. The old one stays warm until this time.
     Complete { until: Timestamp },
+    /// The rollout has ended, and the watch has moved some users back. The old release stays for as
+    /// long as this phase lasts, and then at least `until` this time.
+    Recheck { trial: Trial, until: Timestamp },
     /// The old release has all traffic again. This phase lasts until the next deploy, so that no
     /// traffic reaches instances of the new release that still run on lost targets.
     Withdrawn,
@@ -104,9 +107,12 @@ pub struct GatewayShares<'s> {
 }
 
 impl Split {
-    /// The running trial. None once the rollout has ended or turned back.
+    /// The running trial, of the rollout or of a recheck after it.
     pub fn trial(&self) -> Option<&Trial> {
-        if let SplitPhase::Trial(trial) = &self.phase { Some(trial) } else { None }
+        match &self.phase {
+            SplitPhase::Trial(trial) | SplitPhase::Recheck { trial, .. } => Some(trial),
+            SplitPhase::Complete { .. } | SplitPhase::Withdrawn => None,
+        }
     }
 
     /// The shares for a gateway in `region`. Pass an empty string for a gateway without a region.
@@ -141,7 +147,7 @@ impl Split {
     /// The release that runs without traffic after the rollout has ended or turned back.
     pub fn idle_release(&self) -> Option<&ReleaseId> {
         match self.phase {
-            SplitPhase::Trial(_) => None,
+            SplitPhase::Trial(_) | SplitPhase::Recheck { .. } => None,
             SplitPhase::Complete { .. } => Some(&self.old),
             SplitPhase::Withdrawn => Some(&self.new),
         }
@@ -169,7 +175,7 @@ impl Split {
         self.derived(b"salt")
     }
 
-    /// The value of [`PREVIEW_HEADER`]. None unless the rollout is running.
+    /// The value of [`PREVIEW_HEADER`]. None unless a trial is running.
     pub fn preview_token(&self) -> Option<String> {
         self.trial().map(|_| hex::encode(self.derived(b"preview")))
     }

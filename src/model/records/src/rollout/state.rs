@@ -196,6 +196,22 @@ pub struct Settings {
     /// pipeline file lists the regions by name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_regions: bool,
+    /// Why `bake` or the number of bakes differs from the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fit: Option<BakeFit>,
+}
+
+/// The circumstance to which the bakes of a rollout are fitted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BakeFit {
+    FirstDeploy,
+    /// The old release serves hardly anybody, and cannot be compared with.
+    Outage,
+    /// No requests come.
+    Idle,
+    /// Too few requests come to judge a small share of them.
+    Quiet,
 }
 
 impl Settings {

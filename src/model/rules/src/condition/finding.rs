@@ -5,11 +5,11 @@ use swell_records::{
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
     failing_requests::FailingRequests,
-    rollout::{PastRollout, TargetSample},
+    rollout::{PastRollout, TargetSample, watch::HoldCause},
     server::ServerInfo,
 };
 use swell_values::{
-    ids::{DeploymentId, PipelineName, RepositoryName, ServerName, ServiceName},
+    ids::{DeploymentId, PipelineName, RepositoryName, RolloutId, ServerName, ServiceName},
     subject::Subject,
     units::{Millis, Timestamp},
 };
@@ -39,6 +39,11 @@ pub enum Cause {
         deployment: DeploymentId,
         failing: FailingRequests,
         advice: Advice,
+    },
+    TrafficHeld {
+        deployment: DeploymentId,
+        rollout: RolloutId,
+        cause: HoldCause,
     },
     FirstDeployFailed {
         deployment: DeploymentId,

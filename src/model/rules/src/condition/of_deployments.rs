@@ -3,7 +3,7 @@
 use swell_records::{
     condition::ConditionKind,
     health::TargetHealth,
-    rollout::{Deployment, RolloutState, TargetSample},
+    rollout::{Deployment, RolloutState, TargetSample, watch::RecheckStage},
     tables::{ReadTables, TablesError},
 };
 
@@ -22,6 +22,7 @@ pub(super) fn find<T: ReadTables>(
 ) -> Result<Vec<Finding>, TablesError> {
     let id = deployment.id();
     let mut found = Vec::from_iter(failed_first_deploy(deployment));
+    found.extend(held_traffic(deployment));
     if let Some(comparison) = Comparison::of(tables, deployment)? {
         let cause = Cause::Detached(comparison);
         found.push(Finding::of_deployment(&id, "restore", ConditionKind::Detached, cause));
@@ -91,6 +92,18 @@ fn failing_instances<T: ReadTables>(
     let id = deployment.id();
     let cause = Cause::InstancesFailing { deployment: id.clone(), targets };
     Ok(Some(Finding::of_deployment(&id, "instances", ConditionKind::InstancesFailing, cause)))
+}
+
+/// A rollout that has not ended is paused instead, and has its own notice.
+fn held_traffic(deployment: &Deployment) -> Option<Finding> {
+    let RecheckStage::Held(cause) = deployment.recheck()?.stage else { return None };
+    if deployment.rollout.is_some() {
+        return None;
+    }
+    let id = deployment.id();
+    let rollout = deployment.open_watch()?.rollout;
+    let cause = Cause::TrafficHeld { deployment: id.clone(), rollout, cause };
+    Some(Finding::of_deployment(&id, "traffic", ConditionKind::TrafficHeld, cause))
 }
 
 fn failed_first_deploy(deployment: &Deployment) -> Option<Finding> {

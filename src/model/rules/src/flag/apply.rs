@@ -82,6 +82,7 @@ pub(crate) fn apply<T: Tables>(
     }
     set.values.revision = context.index;
     context.tables.put(&set)?;
+    super::watch::note_change(context, action)?;
     Ok(subject)
 }
 

@@ -5,3 +5,4 @@ pub(crate) mod apply;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+pub mod watch;

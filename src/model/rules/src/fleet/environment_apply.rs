@@ -73,6 +73,9 @@ pub(crate) fn apply<T: Tables>(
         EnvironmentAction::StopWarmRelease { name, pipeline, rollout } => {
             traffic::stop_warm_release(context, name, pipeline, *rollout)
         }
+        EnvironmentAction::WatchFlags { name, pipeline, revision, step } => {
+            crate::flag::watch::apply(context, name, pipeline, *revision, *step)
+        }
         EnvironmentAction::RecordFailingRequests { name, pipeline, failing } => {
             traffic::record_failing_requests(context, name, pipeline, *failing)
         }

@@ -76,6 +76,8 @@ fn set_aside<T: Tables>(
     deployment.rollback = None;
     deployment.restart = None;
     deployment.split = None;
+    deployment.watch = None;
+    deployment.flag_watch = None;
     deployment.healing = None;
 
     deployment.failing = None;

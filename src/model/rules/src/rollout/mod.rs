@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub mod availability;
+mod bakes;
 pub mod blame;
 pub(crate) mod canary;
 pub mod checks;
@@ -18,6 +19,7 @@ mod shared_failure;
 mod stage_clock;
 pub mod stragglers;
 mod warm;
+pub mod watch;
 
 pub use self::{
     stage_clock::{Stage, StageClock},

@@ -4,6 +4,7 @@
 use roaring::RoaringBitmap;
 use swell_pipeline_file::{AnalysisMode, Deploy, Inconclusive, Order, Spread, Strategy};
 use swell_records::{
+    failing_requests::FailureRate,
     fleet::{
         Environment, ObservedSets, TargetAttributes, by_zone, chunk::chunk_numbers, connected,
         cordoned_of, members,
@@ -26,6 +27,7 @@ use swell_values::{
     units::{Amount, BasisPoints, Millis, Timestamp},
 };
 
+use super::bakes::{self, Circumstances};
 use super::plan::{PlanInput, PlanTarget, Timing, delivery_time, plan, steps::set_steps};
 use crate::{
     copies,
@@ -178,6 +180,18 @@ pub fn planned<T: ReadTables>(
     release: &ReleaseId,
     purpose: Purpose,
 ) -> Result<PlannedRollout, RuleError> {
+    planned_for_traffic(tables, environment, release, purpose, None)
+}
+
+/// Like [`planned`], with bakes that fit the `recent` requests of the last minute. The waves and
+/// the digest do not depend on those.
+pub fn planned_for_traffic<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+    release: &ReleaseId,
+    purpose: Purpose,
+    recent: Option<FailureRate>,
+) -> Result<PlannedRollout, RuleError> {
     let Plannable { environment, release, deployment, placed, targets } =
         Plannable::of(tables, environment, release, purpose)?;
     let connected = connected(tables)?;
@@ -189,9 +203,16 @@ pub fn planned<T: ReadTables>(
     let input = PlanInput { rollout_seed: release.id.number, targets, ..shape };
     let mut plan = plan(&input)
         .map_err(|error| refused(&Subject::Environment(environment.name.clone()), error))?;
-    let settings =
+    let mut settings =
         planned_settings(tables, &release, &environment, deployment.as_ref(), purpose, &plan)?;
     set_steps(&mut plan, &input, &deploy, &settings);
+    let circumstances = Circumstances {
+        environment: &environment,
+        deployment: deployment.as_ref(),
+        deploy: &deploy,
+        recent,
+    };
+    bakes::fit(tables, &mut plan, &mut settings, &circumstances)?;
 
     let frozen = freeze(&environment, time_for(tables, &environment)?);
     let blocked = if purpose == Purpose::Deploy {
@@ -448,6 +469,7 @@ pub(crate) fn settings<T: ReadTables>(
         unsplit,
         analysis,
         checks_regions: purpose == Purpose::Deploy && !deploy.order.names().is_empty(),
+        fit: None,
     })
 }
 

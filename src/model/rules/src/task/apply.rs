@@ -4,6 +4,7 @@ use swell_pipeline_file::Task;
 use swell_records::{
     event::{DataKey, EventKind},
     fleet::Target,
+    gate::Gate,
     rejection::{Rejection, RuleError},
     release::Release,
     rollout::RolloutHead,
@@ -369,7 +370,25 @@ fn start<T: Tables>(
     run.started_at = Some(context.at);
     run.starts += 1;
     event(context, &run, EventKind::TaskStarted);
+    note_for_watch(context, &run)?;
     save(context, run)
+}
+
+/// Records a run that may leave data which the old release cannot use: an `after` task, or a
+/// person's command after the switch.
+fn note_for_watch<T: Tables>(context: &mut Context<'_, T>, run: &TaskRun) -> Result<(), RuleError> {
+    let mut deployment = context.deployment(&run.environment, &run.release.pipeline)?;
+    let Some(watch) = &mut deployment.watch else { return Ok(()) };
+    let may_change_schema = match run.trigger {
+        Trigger::Rollout { gate, .. } => gate == Gate::After,
+        Trigger::Manual { .. } => watch.switched_at.is_some(),
+        Trigger::Schedule(_) => false,
+    };
+    if may_change_schema && watch.task.is_none() {
+        watch.task = Some(run.id);
+        context.put_deployment(&mut deployment)?;
+    }
+    Ok(())
 }
 
 /// Cancels a queued run at once, and asks the target to stop one that may be running.

@@ -12,6 +12,7 @@ mod people;
 mod settle;
 mod setup;
 mod traffic;
+mod watch;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -198,6 +199,7 @@ impl History {
                 self.applied += 1;
                 self.asleep.wake(&self.world.tables, &applied.changes);
                 self.note_traffic(&command, applied);
+                self.note_watch(&command);
                 checks.after(self, &command, applied)
             }
             Err(rejection) => {

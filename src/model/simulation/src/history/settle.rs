@@ -38,6 +38,7 @@ impl History {
             for _ in 0..3 {
                 self.fleet()?;
                 self.route_all()?;
+                self.end_rechecks()?;
                 self.leader_step()?;
             }
 
@@ -144,7 +145,7 @@ impl History {
                     "liveness: nobody is cordoned, and {place} retains {retained:?}"
                 ));
             }
-            if deployment.warm_until().is_some() {
+            if deployment.warm_until().is_some() || deployment.recheck().is_some() {
                 return Err(format!("liveness: {place} keeps its old release warm for ever"));
             }
 

@@ -150,7 +150,9 @@ impl History {
     pub(super) fn react_to_traffic(&mut self) -> Result<bool, String> {
         for deployment in state::deployments(&self.world.tables) {
             let Some(split) = deployment.split else { continue };
-            if split.warm_until().is_some() && self.random.chance(25) {
+            let has_ended =
+                matches!(split.phase, SplitPhase::Complete { .. } | SplitPhase::Recheck { .. });
+            if has_ended && self.random.chance(25) {
                 self.note("rollback asked for");
                 return self
                     .start(deployment.environment, split.old, Purpose::Rollback)
@@ -207,6 +209,7 @@ impl History {
             return;
         };
         self.note(match &split.phase {
+            SplitPhase::Recheck { .. } => return,
             SplitPhase::Withdrawn => "traffic withdrawn",
             SplitPhase::Complete { .. } => "old release kept warm",
             SplitPhase::Trial(_) if split.weight() == Weight::ZERO => "traffic held back",

@@ -12,6 +12,7 @@ mod releases;
 mod rollouts;
 mod time;
 mod traffic;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +86,8 @@ pub struct Checks {
     /// The release whose rollout split the traffic and was then rolled back. The entry stays until
     /// the next deploy.
     withdrawn: BTreeMap<Place, ReleaseId>,
+    /// Number of times that the watch has moved the users of each rollout back.
+    rechecks: BTreeMap<RolloutId, u32>,
     aborted: BTreeSet<RolloutId>,
     /// The failed targets that a person accepted when they last forced a promotion.
     accepted: BTreeMap<RolloutId, RoaringBitmap>,
@@ -144,6 +147,7 @@ impl Checks {
         self.fleet(history, command)?;
         self.rollouts(history, command, applied)?;
         self.traffic(history, command)?;
+        self.watch(history, command, applied)?;
         if matches!(command.action, Action::Artifact(_)) {
             self.needed_artifacts(history)?;
         }

@@ -8,7 +8,7 @@ use swell_analysis::{User, Weight};
 use swell_records::{
     command::{Action, Command},
     fleet::{EnvironmentAction, observation::InstanceState},
-    rollout::{Deployment, PauseReason, Purpose, Rollout, RolloutState, Split},
+    rollout::{Deployment, PauseReason, Purpose, Rollout, RolloutState, Split, SplitPhase},
 };
 use swell_wire::routing::table::{InstanceState as Routed, ServiceRoute};
 
@@ -51,8 +51,7 @@ impl Checks {
             let place = (deployment.environment.clone(), deployment.pipeline.clone());
             self.failed_release_has_no_traffic(deployment, &place)?;
             stable_release_has_traffic(deployment)?;
-            let Some(split) = deployment.split.as_ref().filter(|split| split.trial().is_some())
-            else {
+            let Some(split @ Split { phase: SplitPhase::Trial(_), .. }) = &deployment.split else {
                 continue;
             };
             let rollout = history.rollout(split.rollout);

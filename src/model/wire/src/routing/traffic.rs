@@ -201,6 +201,12 @@ impl RecentTotals {
         sum
     }
 
+    /// The requests of one release of `deployment`.
+    pub fn of_release(&self, deployment: &Deployment, release: &ReleaseId) -> Totals {
+        let found = self.by_release(deployment).find(|(other, _)| *other == Some(release));
+        found.map(|(_, totals)| totals.clone()).unwrap_or_default()
+    }
+
     /// The requests of `deployment`, excluding releases that no longer get traffic, so that a
     /// rollback or a fix shows its effect at once.
     pub fn of_serving_releases(&self, deployment: &Deployment) -> Totals {

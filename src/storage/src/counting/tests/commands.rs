@@ -341,6 +341,12 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
         }
         .into()
     }),
+    ("step of the watch", |world, file| {
+        world.deployed(2, file);
+        let split = world.deployment().split.unwrap();
+        let step = swell_records::rollout::watch::WatchStep::KeepWarm;
+        RolloutAction::Watch { rollout: split.rollout, round: split.rounds, step }.into()
+    }),
     ("record of failing requests", |_, _| {
         let failing =
             Some(FailingRequests { requests: 100, errors: 50, fault: Default::default() });

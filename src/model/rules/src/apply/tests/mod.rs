@@ -9,6 +9,7 @@ mod attempts;
 #[cfg(test)]
 mod backups;
 mod backward;
+mod bakes;
 mod batches;
 mod bounds;
 mod branches;
@@ -50,3 +51,4 @@ mod time;
 mod waits;
 mod wakeups;
 mod warm;
+mod watch;

@@ -388,6 +388,7 @@ fn plan_that_the_file_does_not_allow_is_refused_whoever_proposes_it() {
         panic!("no plan")
     };
     let begin = |plan: Plan| RolloutAction::Start {
+        recent: None,
         rollout: id,
         plan: Box::new(plan),
         basis: basis.clone(),

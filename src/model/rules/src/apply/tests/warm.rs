@@ -19,7 +19,7 @@ use crate::{rollout::next_warm_stop, routing::derive::route_table, testing::*};
 
 /// Four targets on which the new release was deployed. The first `warm` of them report the old
 /// release as warm, and the others as unhealthy.
-fn completed(warm: u32, deploy: &str) -> SecondDeploy {
+pub(super) fn completed(warm: u32, deploy: &str) -> SecondDeploy {
     let mut deploy = second_deploy(4, deploy);
     deploy.world.complete(deploy.id);
     for target in 0..4 {
@@ -33,7 +33,7 @@ fn completed(warm: u32, deploy: &str) -> SecondDeploy {
 }
 
 /// Lets `target` report that it serves the new release, and that the old one is in `state`.
-fn report_old(deploy: &mut SecondDeploy, target: u32, state: InstanceState) {
+pub(super) fn report_old(deploy: &mut SecondDeploy, target: u32, state: InstanceState) {
     let instance = |release: &ReleaseId, port, state| InstanceObserved {
         service: name("web"),
         release: release.clone(),

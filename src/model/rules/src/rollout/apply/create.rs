@@ -185,7 +185,10 @@ fn enqueue<T: Tables>(
         Purpose::Deploy => deployment.next = Some(rollout.id),
         Purpose::Rollback => {
             deployment.rollback = Some(rollout.id);
-            hold::set(context, &mut deployment, rollout.start_reason.why());
+            // As after any automatic rollback, the next push may bring the fix.
+            if !matches!(rollout.start_reason, StartReason::Watch { .. }) {
+                hold::set(context, &mut deployment, rollout.start_reason.why());
+            }
             traffic::roll_back(context, &mut deployment, &rollout)?;
         }
     }

@@ -508,6 +508,7 @@ fn begin_step<T: Tables>(
         step.map_or((Gate::Convergence, Vec::new()), |step| (step.gate, step.checks));
     rollout.elapsed = Millis(0);
     rollout.sets.interrupted.clear();
+    rollout.clearance.shortened_bake = None;
     if rollout.gate == Gate::Bake
         && let Some(skipped) = rollout.clearance.bakes_skipped.clone()
     {

@@ -2,6 +2,7 @@
 //! invariant, regardless of who proposed it.
 
 mod backward;
+mod bakes;
 mod catch_up;
 mod create;
 mod event_reason;
@@ -15,10 +16,14 @@ mod start;
 pub(crate) mod steps;
 pub(crate) mod traffic;
 mod urgent;
+mod watch;
 
 use swell_records::{
+    gate::Gate,
     rejection::{RefusedStep, RuleError},
-    rollout::{PauseReason, Purpose, RolloutAction, RolloutState, StartReason, reason::given},
+    rollout::{
+        Evidence, PauseReason, Purpose, RolloutAction, RolloutState, StartReason, reason::given,
+    },
     tables::Tables,
 };
 use swell_values::subject::Subject;
@@ -77,8 +82,8 @@ pub(crate) fn apply<T: Tables>(
                 *options,
             )
         }
-        RolloutAction::Start { rollout, plan, basis, secret } => {
-            start::start(context, *rollout, plan, basis, *secret)
+        RolloutAction::Start { rollout, plan, basis, secret, recent } => {
+            start::start(context, *rollout, plan, basis, *secret, *recent)
         }
         RolloutAction::Reject { rollout, rejection } => start::reject(context, *rollout, rejection),
         RolloutAction::AssignTargets { rollout, targets, left_out } => {
@@ -103,6 +108,22 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::RecordNewErrors { rollout, errors } => {
             findings::record_new_errors(context, *rollout, *errors)
         }
+        RolloutAction::Watch { rollout, round, step } => {
+            watch::apply(context, *rollout, *round, step)
+        }
+        RolloutAction::RefitBake { rollout, has_traffic } => {
+            bakes::refit(context, *rollout, *has_traffic)
+        }
+        RolloutAction::PassFix { rollout, wave, step, elapsed, evidence } => {
+            let position = forward::GatePosition { wave: *wave, step: *step, gate: Gate::Analysis };
+            bakes::pass_fix(
+                context,
+                *rollout,
+                position,
+                *elapsed,
+                &Evidence::Traffic(evidence.clone()),
+            )
+        }
         RolloutAction::ReplaceCanary { rollout } => forward::replace_canary(context, *rollout),
         RolloutAction::RevertTargets { rollout, targets } => {
             backward::revert_targets(context, *rollout, targets)
@@ -123,9 +144,15 @@ pub(crate) fn apply<T: Tables>(
             backward::abort(context, *rollout, given(why.as_ref()))
         }
         RolloutAction::SkipBakes { rollout, force, why } => {
+            if watch::promote(context, *rollout, given(why.as_ref()).as_ref())? {
+                return Ok(Subject::Rollout(*rollout));
+            }
             urgent::skip_bakes(context, *rollout, *force, given(why.as_ref()))
         }
         RolloutAction::Promote { rollout, force, why } => {
+            if watch::promote(context, *rollout, given(why.as_ref()).as_ref())? {
+                return Ok(Subject::Rollout(*rollout));
+            }
             forward::promote(context, *rollout, *force, given(why.as_ref()))?;
             create::create_following_rollouts(context, *rollout)
         }

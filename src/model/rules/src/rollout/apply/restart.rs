@@ -41,6 +41,13 @@ pub(crate) fn request<T: Tables>(
     if let Some(holder) = deployment.running_rollout() {
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
     }
+    if let Some(watch) = deployment.recheck().and(deployment.open_watch()) {
+        let why = format!(
+            "it would stop {}, which has users; roll back or promote {} first",
+            watch.old, watch.rollout
+        );
+        return Err(invalid("restart", why));
+    }
     if deployment.open_restart().is_some() {
         return Err(Rejection::Restarting {
             environment: subject,

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 use swell_records::{
+    failing_requests::FailureRate,
     fleet::members,
     gate::Gate,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
         BlockReason, Deployment, EndReason, PreviousAssignments, Purpose, RollbackReason, Rollout,
-        RolloutState,
+        RolloutState, StartReason,
         plan::{Plan, PlanBasis},
     },
     tables::Tables,
@@ -34,6 +35,7 @@ use crate::{
     policy::check_entry,
     rollout::{
         availability,
+        bakes::{self, Circumstances},
         plan::{allowed::is_allowed, steps::set_steps},
         planning::{
             blocked, check_release, is_plan_current, plan_digest, plan_shape, planned_settings,
@@ -50,6 +52,7 @@ pub(super) fn start<T: Tables>(
     plan: &Plan,
     basis: &PlanBasis,
     secret: Digest,
+    recent: Option<FailureRate>,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open(context, id, RefusedStep::Start)?;
     if rollout.state != RolloutState::Blocked {
@@ -119,6 +122,13 @@ pub(super) fn start<T: Tables>(
     rollout.stable = deployment.stable.clone();
     rollout.plan = plan.clone();
     set_steps(&mut rollout.plan, &shape, &deploy, &rollout.head.settings);
+    let circumstances = Circumstances {
+        environment: &environment,
+        deployment: Some(&deployment),
+        deploy: &deploy,
+        recent,
+    };
+    bakes::fit(context.tables, &mut rollout.plan, &mut rollout.head.settings, &circumstances)?;
     if let Some(open) = deployment.rollout {
         take_over(&mut rollout, &context.rollout(open)?, &members);
     } else if let Some(pace) = Pace::of(context.tables, &deployment)? {
@@ -130,7 +140,14 @@ pub(super) fn start<T: Tables>(
 
     trust::admit(context.tables, &environment, &release)?;
     restart::supersede(context, &mut deployment)?;
-    traffic::start(context, &mut deployment, &rollout, &release, secret)?;
+    traffic::start(
+        context,
+        &mut deployment,
+        &rollout,
+        &release,
+        secret,
+        recent.unwrap_or_default(),
+    )?;
     detachment::attach::rollout_starts(context, &mut deployment)?;
     rollout.blocked = None;
     rollout.started_at = Some(context.at);
@@ -253,6 +270,13 @@ fn preempt<T: Tables>(
         let reason = EndReason::Preempted { by: rollback.id, why: why.clone() };
         end(context, open, RolloutState::Preempted, Some(reason))?;
         *deployment = context.deployment(&deployment.environment, &deployment.pipeline)?;
+    }
+
+    if let StartReason::Watch { rollout, evidence } = &rollback.start_reason {
+        let watched = context.rollout_head(*rollout)?;
+        let evidence = (**evidence).clone();
+        let reason = RollbackReason::Verdict { wave: watched.wave, gate: Gate::Analysis, evidence };
+        quarantine(context, deployment, &watched.release, watched.id, reason)?;
     }
 
     let stable = deployment.stable.clone().filter(|stable| *stable != rollback.release);

@@ -6,14 +6,14 @@ use swell_analysis::{Shares, Weight};
 use swell_pipeline_file::AnalysisMode;
 use swell_records::{
     event::{DataKey, EventKind},
-    failing_requests::FailingRequests,
-    fleet::{ObservedSets, lost_of, members},
+    failing_requests::{FailingRequests, FailureRate},
+    fleet::{lost_of, members},
     gate::Gate,
     rejection::RuleError,
     release::Release,
     rollout::{
         Deployment, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase, Trial,
-        split::splittable,
+        split::splittable, watch::Watch,
     },
     tables::Tables,
 };
@@ -22,19 +22,18 @@ use swell_values::{
     digest::Digest,
     ids::{EnvironmentName, PipelineName, RolloutId},
     subject::Subject,
-    units::Millis,
+    units::{Millis, Timestamp},
 };
 
-use crate::context::Context;
+use crate::{context::Context, rollout::warm::is_warm_enough};
 
 /// The bake time divided by this number is the warm-up, in which latency is not judged because
 /// caches are cold.
 const WARM_UP_SHARE: u64 = 5;
 const WARM_UP_MAX: Millis = Millis::from_secs(30);
 
-/// A rollback moves all traffic at once only if the warm release is ready on at least this
-/// percentage of the serving targets.
-const WARM_ENOUGH_PERCENT: u64 = 75;
+/// The least warm time that is left after a recheck. It is enough for another one to begin.
+const WARM_EXTENSION: Millis = Millis::from_secs(120);
 
 /// Sets up the split for a rollout that starts. A deploy begins at weight 0, and stops the warm
 /// release that the previous deploy left running.
@@ -44,11 +43,14 @@ pub(super) fn start<T: Tables>(
     rollout: &RolloutHead,
     release: &Release,
     secret: Digest,
+    usual: FailureRate,
 ) -> Result<(), RuleError> {
     let before = deployment.split.take();
     if rollout.purpose == Purpose::Rollback {
         deployment.split = before
             .filter(|split| split.phase == SplitPhase::Withdrawn && split.new != rollout.release);
+    } else {
+        deployment.watch = None;
     }
 
     if rollout.settings.unsplit.is_some() {
@@ -66,11 +68,27 @@ pub(super) fn start<T: Tables>(
         secret,
         sticky: release.file.deploy_to(&rollout.environment).sticky,
         is_irreversible: settings.irreversible,
-        has_fuse: !settings.irreversible && settings.analysis.mode == AnalysisMode::Enforce,
+        has_fuse: has_fuse(rollout),
         rounds: 0,
         phase: SplitPhase::Trial(Trial::default()),
     });
+    deployment.watch = Some(Box::new(Watch {
+        rollout: rollout.id,
+        old: old.clone(),
+        new: rollout.release.clone(),
+        usual,
+        switched_at: None,
+        task: None,
+        rechecks: 0,
+        last_recheck: None,
+        outcome: None,
+        concluded_at: None,
+    }));
     Ok(())
+}
+
+fn has_fuse(rollout: &RolloutHead) -> bool {
+    !rollout.settings.irreversible && rollout.settings.analysis.mode == AnalysisMode::Enforce
 }
 
 /// Gives the new release the share of traffic that the current step sets, and begins a round of
@@ -91,24 +109,87 @@ pub(super) fn shift<T: Tables>(
 
     if !matches!(rollout.paused.as_ref().map(|pause| &pause.reason), Some(PauseReason::Suspect(_)))
     {
-        let members = members(context.tables, &rollout.environment)?;
-        trial = trial_of(rollout, &(&members - lost_of(context.tables, &members)?));
+        trial = trial_of(rollout, &present(context, rollout)?, Weight::ALL);
         if rollout.pending.contains(&Gate::Analysis) {
-            split.rounds += 1;
-            trial.round = Some(Round {
-                first: split.rounds,
-                region: rollout
-                    .plan
-                    .waves
-                    .get(rollout.wave as usize)
-                    .and_then(|wave| wave.region.clone()),
-                limits: rollout.settings.analysis.limits(),
-                warm_up: Millis(rollout.settings.bake.0 / WARM_UP_SHARE).min(WARM_UP_MAX),
-            });
+            let warm_up = Millis(rollout.settings.bake.0 / WARM_UP_SHARE).min(WARM_UP_MAX);
+            trial.round = Some(begin_round(split, rollout, region_of(rollout), warm_up));
         }
     }
+    split.has_fuse = has_fuse(rollout);
     enter(context, split, rollout.id, SplitPhase::Trial(trial));
+    if rollout.present_step().is_some_and(|step| step.weight == Weight::ALL) {
+        note_switch(&mut deployment, context.at);
+    }
     context.put_deployment(&mut deployment)
+}
+
+/// Limits the new release to `most` of the users for a recheck, or lifts the limit with
+/// [`Weight::ALL`]. Returns the number of the round that begins.
+pub(super) fn limit<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    head: &RolloutHead,
+    most: Weight,
+) -> Result<u32, RuleError> {
+    let Some(split) = &mut deployment.split else { return Ok(0) };
+    let mut round = begin_round(split, head, None, Millis(0));
+    let phase = match split.phase {
+        SplitPhase::Withdrawn => SplitPhase::Withdrawn,
+        SplitPhase::Trial(_) => {
+            let rollout = context.rollout(head.id)?;
+            round.region = region_of(&rollout);
+            let trial = trial_of(&rollout, &present(context, head)?, most);
+            SplitPhase::Trial(Trial { round: Some(round), ..trial })
+        }
+        SplitPhase::Recheck { until, .. } if most == Weight::ALL => SplitPhase::Complete { until },
+        SplitPhase::Complete { until } | SplitPhase::Recheck { until, .. } => {
+            let overall = Shares { weight: most, paired: Weight::ALL };
+            let trial = Trial { overall, round: Some(round), ..Trial::default() };
+            SplitPhase::Recheck { trial, until }
+        }
+    };
+
+    // A surge would blow the fuse, because the old release has less of the load.
+    split.has_fuse = most == Weight::ALL && has_fuse(head);
+    enter(context, split, head.id, phase);
+    Ok(split.rounds)
+}
+
+/// Keeps a warm release for at least [`WARM_EXTENSION`] from `now`.
+pub(super) fn extend_warm_time(deployment: &mut Deployment, now: Timestamp) {
+    if let Some(Split { phase: SplitPhase::Complete { until }, .. }) = &mut deployment.split {
+        *until = now.plus(WARM_EXTENSION).max(*until);
+    }
+}
+
+fn begin_round(
+    split: &mut Split,
+    rollout: &RolloutHead,
+    region: Option<String>,
+    warm_up: Millis,
+) -> Round {
+    split.rounds += 1;
+    Round { first: split.rounds, region, limits: rollout.settings.analysis.limits(), warm_up }
+}
+
+fn region_of(rollout: &Rollout) -> Option<String> {
+    rollout.plan.waves.get(rollout.wave as usize)?.region.clone()
+}
+
+/// The environment's members that are not lost.
+fn present<T: Tables>(
+    context: &Context<'_, T>,
+    rollout: &RolloutHead,
+) -> Result<RoaringBitmap, RuleError> {
+    let members = members(context.tables, &rollout.environment)?;
+    Ok(&members - lost_of(context.tables, &members)?)
+}
+
+/// Opens the watch, because the new release has all users.
+fn note_switch(deployment: &mut Deployment, now: Timestamp) {
+    if let Some(watch) = &mut deployment.watch {
+        watch.switched_at.get_or_insert(now);
+    }
 }
 
 /// Gives all traffic to the release of a rollout that has just been deployed, and keeps the old
@@ -128,6 +209,7 @@ pub(super) fn complete<T: Tables>(
         context.release(&rollout.release)?.file.deploy_to(&rollout.environment).keep_warm;
     enter(context, split, rollout.id, SplitPhase::Complete { until: context.at.plus(keep_warm) });
     deployment.split.take_if(|_| keep_warm == Millis(0));
+    note_switch(deployment, context.at);
     Ok(())
 }
 
@@ -159,20 +241,18 @@ pub(super) fn roll_back<T: Tables>(
     deployment: &mut Deployment,
     rollback: &RolloutHead,
 ) -> Result<(), RuleError> {
-    let Some(split) = &mut deployment.split else { return Ok(()) };
-    if split.warm_until().is_some() {
-        if split.old != rollback.release {
-            return Ok(());
+    let Some(split) = &deployment.split else { return Ok(()) };
+    let phase = match split.phase {
+        SplitPhase::Complete { until } | SplitPhase::Recheck { until, .. }
+            if split.old != rollback.release || !is_warm_enough(context.tables, deployment)? =>
+        {
+            SplitPhase::Complete { until }
         }
-        let members = members(context.tables, &rollback.environment)?;
-        let present = &members - lost_of(context.tables, &members)?;
-        let observed = ObservedSets::of(context.tables, &rollback.deployment_id(), &present)?;
-        let ready = (observed.settled_on(Some(&split.old)) | &observed.warm).len();
-        if ready == 0 || ready * 100 < observed.serving.len() * WARM_ENOUGH_PERCENT {
-            return Ok(());
-        }
+        _ => SplitPhase::Withdrawn,
+    };
+    if let Some(split) = &mut deployment.split {
+        enter(context, split, rollback.id, phase);
     }
-    enter(context, split, rollback.id, SplitPhase::Withdrawn);
     Ok(())
 }
 
@@ -250,11 +330,11 @@ fn enter<T: Tables>(
 }
 
 /// The traffic shares for the current step of `rollout`, without a round of analysis. `present`
-/// holds the environment's members that are not lost.
+/// holds the environment's members that are not lost, and `most` limits the step's share.
 ///
 /// The new release gets all traffic in regions that have passed, and none in later regions. No
 /// weight exceeds the share of targets that are healthy on the new release.
-pub(crate) fn trial_of(rollout: &Rollout, present: &RoaringBitmap) -> Trial {
+pub(crate) fn trial_of(rollout: &Rollout, present: &RoaringBitmap, most: Weight) -> Trial {
     let mut trial = Trial::default();
     let mut first_wave = 0;
     let mut weighted = 0;
@@ -264,7 +344,7 @@ pub(crate) fn trial_of(rollout: &Rollout, present: &RoaringBitmap) -> Trial {
         let planned = match rollout.wave as usize {
             wave if wave < first_wave => Weight::ZERO,
             wave if wave >= first_wave + waves.len() => Weight::ALL,
-            _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight),
+            _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight.min(most)),
         };
         first_wave += waves.len();
 

@@ -5,6 +5,7 @@
 mod conclusion;
 mod custom;
 mod earlier;
+mod review;
 mod traffic;
 
 use std::collections::BTreeMap;
@@ -20,7 +21,10 @@ use swell_records::{
 };
 use swell_values::units::Millis;
 
-use self::conclusion::Conclusion;
+use self::{
+    conclusion::Conclusion,
+    review::{Reviewed, review},
+};
 use super::shared_failure::verdict_on_failure;
 
 pub use self::{
@@ -30,6 +34,7 @@ pub use self::{
         comparison_times, query_interval,
     },
     earlier::verdicts_of,
+    review::compare,
     traffic::{GATEWAY_SILENCE_MAX, GatewaySilence, TrafficReading, assess},
 };
 

@@ -223,6 +223,7 @@ pub fn start_or_reject<T: ReadTables>(
             plan: Box::new(planned.plan),
             basis: planned.basis,
             secret,
+            recent: None,
         }),
         Err(RuleError::Rejected(rejection)) => {
             Ok(RolloutAction::Reject { rollout: id, rejection: Box::new(rejection) })

@@ -28,6 +28,8 @@ pub fn set_steps(plan: &mut Plan, input: &PlanInput, deploy: &Deploy, settings: 
     let idle_checks: Vec<Gate> =
         checks.iter().copied().filter(|gate| is_split && matches!(gate, Gate::Http(_))).collect();
     let mut waves_left = plan.waves.len();
+    // A worker is judged by its processes, which needs one bake.
+    let is_lone_worker_wave = settings.unsplit == Some(Unsplit::NoHttp) && waves_left == 1;
 
     for waves in plan.waves.chunk_by_mut(|one, next| one.region == next.region) {
         let count: u32 = waves.iter().map(|wave| wave.targets.len() as u32).sum();
@@ -59,7 +61,7 @@ pub fn set_steps(plan: &mut Plan, input: &PlanInput, deploy: &Deploy, settings: 
                 ));
             }
 
-            let is_watched = !checks.is_empty() || bakes && waves_left > 0;
+            let is_watched = !checks.is_empty() || bakes && (waves_left > 0 || is_lone_worker_wave);
             if is_watched
                 && (adds_targets || bakes && weight > before)
                 && let Some(steps) = of_waves.last_mut()

@@ -289,6 +289,7 @@ fn in_place(bake: Millis, batch_deadline: Millis) -> Settings {
         rollback_deadline: Millis(9),
         rollback_max_unavailable: 1,
         checks_regions: false,
+        fit: None,
         irreversible: false,
         unsplit: Some(Unsplit::InPlace),
         analysis: Analysis::default(),

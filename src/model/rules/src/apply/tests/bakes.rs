@@ -1,0 +1,63 @@
+//! Tests which bakes a rollout plans for its traffic.
+
+use swell_records::{
+    failing_requests::FailureRate,
+    fleet::{EnvironmentAction, EnvironmentEdit, observation::Progress},
+    gate::Gate,
+    rollout::Purpose,
+};
+use swell_values::{ids::ReleaseId, testing::name, units::Millis};
+
+use crate::{rollout::planning::planned_for_traffic, testing::*};
+
+/// A release that follows `earlier` deploys, with only these `keys` in its `[deploy.production]`.
+pub(super) fn next_release(targets: u32, earlier: u8, keys: &str) -> (World, ReleaseId) {
+    let (head, _) = FILE.split_once("waves = ").unwrap();
+    let (mut world, file) = World::with_fleet(targets, &format!("{head}{keys}"));
+    for commit in 1..=earlier {
+        world.deployed(commit, &file);
+    }
+    let release = world.release(earlier + 1, &file);
+    (world, release)
+}
+
+fn bakes(world: &World, release: &ReleaseId, requests: u64) -> String {
+    let recent = Some(FailureRate { requests, errors: 0 });
+    let planned =
+        planned_for_traffic(&world.tables, &name("production"), release, Purpose::Deploy, recent)
+            .unwrap();
+    let steps = planned.plan.waves.iter().flat_map(|wave| &wave.steps);
+    let bakes = steps.filter(|step| step.gate == Gate::Bake);
+    Vec::from_iter(bakes.map(|step| format!("{} at {}", planned.settings.bake, step.weight)))
+        .join(", ")
+}
+
+#[test]
+fn small_site_bakes_as_long_as_its_traffic_can_teach_something() {
+    for (targets, earlier, keys, requests, expected) in [
+        (3, 0, "", 0, ""),
+        (1, 1, "", 0, "1m at 50%"),
+        (3, 1, "", 6, "5m at 50%"),
+        (1, 1, "", 600, "5m at 5%, 5m at 50%"),
+        (1, 1, "bake = '5m'", 0, "5m at 5%, 5m at 50%"),
+        (4, 0, "", 0, "5m at 0%, 5m at 0%"),
+    ] {
+        let (world, release) = next_release(targets, earlier, keys);
+        assert_eq!(bakes(&world, &release, requests), expected, "{targets} targets, {keys}");
+    }
+}
+
+#[test]
+fn minimum_of_the_environment_holds_for_each_wave() {
+    let (mut world, release) = next_release(2, 1, "");
+    let edit = EnvironmentEdit { min_bake: Some(Millis::from_secs(120)), ..Default::default() };
+    world.ok(EnvironmentAction::Edit { name: name("production"), edit });
+    assert_eq!(bakes(&world, &release, 0), "2m at 25%, 2m at 50%");
+}
+
+#[test]
+fn release_that_replaces_one_without_instances_bakes_briefly() {
+    let (mut world, release) = next_release(1, 1, "");
+    world.report(0, world.assigned(0).as_ref(), Progress::Unhealthy, false);
+    assert_eq!(bakes(&world, &release, 600), "15s at 5%, 15s at 50%");
+}

@@ -1,0 +1,138 @@
+//! Fits a rollout's bakes to its traffic, so that it waits only where waiting can teach something.
+//! A pipeline file that sets its own pace is followed as it is.
+
+use swell_analysis::Weight;
+use swell_pipeline_file::{Deploy, Strategy};
+use swell_records::{
+    failing_requests::FailureRate,
+    fleet::{Environment, members},
+    gate::Gate,
+    release::{Release, release_key},
+    rollout::{
+        Deployment, Settings, Unsplit,
+        plan::Plan,
+        state::{BakeFit, Step},
+    },
+    tables::{ReadTables, TablesError},
+};
+use swell_values::units::Millis;
+
+use crate::placement::Reported;
+
+/// The most targets of an environment whose bakes follow its traffic.
+const SMALL_TARGETS_MAX: u32 = 3;
+/// With fewer requests a minute, five minutes at 5% bring the judge too few of them.
+const BUSY_REQUESTS_MIN: u64 = 200;
+/// The fewest failed requests that can show an outage.
+pub(super) const OUTAGE_ERRORS_MIN: u64 = 5;
+
+/// What the bakes of a deploy depend on, besides its plan.
+pub(super) struct Circumstances<'a> {
+    pub environment: &'a Environment,
+    pub deployment: Option<&'a Deployment>,
+    pub deploy: &'a Deploy,
+    /// The requests of the last minute. None if they are not known.
+    pub recent: Option<FailureRate>,
+}
+
+/// Shortens the bakes in `settings`, and removes those from `plan` that would teach nothing.
+pub(super) fn fit<T: ReadTables>(
+    tables: &T,
+    plan: &mut Plan,
+    settings: &mut Settings,
+    circumstances: &Circumstances<'_>,
+) -> Result<(), TablesError> {
+    let Some(fit) = choose(tables, plan, settings, circumstances)? else { return Ok(()) };
+    apply_fit(settings, fit, circumstances.environment);
+
+    let policy = &circumstances.environment.policy;
+    if settings.bake == Millis(0) {
+        keep_bakes(plan, |_| false);
+    } else if fit == BakeFit::Outage || policy.max_first_wave.is_some() {
+        // Every step stays.
+    } else if policy.min_bake.is_some_and(|least| least > Millis(0)) {
+        keep_bakes(plan, |_| true);
+    } else if settings.unsplit.is_some() {
+        keep_bakes(plan, |wave| wave == 0);
+    } else {
+        let waves = plan.waves.len();
+        keep_bakes(plan, |wave| wave + 1 == waves);
+    }
+    Ok(())
+}
+
+/// Sets the length of the bakes.
+pub(super) fn apply_fit(settings: &mut Settings, fit: BakeFit, environment: &Environment) {
+    let bake = Millis::from_secs(match fit {
+        BakeFit::FirstDeploy => 0,
+        BakeFit::Outage => 15,
+        BakeFit::Idle => 60,
+        BakeFit::Quiet => 300,
+    });
+    settings.fit = Some(fit);
+    settings.bake = bake.max(environment.policy.min_bake.unwrap_or_default());
+}
+
+fn choose<T: ReadTables>(
+    tables: &T,
+    plan: &Plan,
+    settings: &Settings,
+    Circumstances { deployment, deploy, recent, .. }: &Circumstances<'_>,
+) -> Result<Option<BakeFit>, TablesError> {
+    let is_exempt = matches!(settings.unsplit, Some(Unsplit::Rollback | Unsplit::Detached));
+    if is_exempt || deploy.strategy == Strategy::Rolling || deploy.sets_pace() {
+        return Ok(None);
+    }
+
+    // Where traffic is split, the judge sees for itself whether the release ends an outage.
+    let fails_most =
+        recent.is_some_and(|rate| rate.errors >= OUTAGE_ERRORS_MIN && rate.share() > 0.5);
+    if let Some(deployment) = deployment
+        && deployment.stable.is_some()
+        && (fails_most && settings.unsplit.is_some() || is_down(tables, deployment)?)
+    {
+        return Ok(Some(BakeFit::Outage));
+    }
+
+    if plan.total > SMALL_TARGETS_MAX || plan.waves.iter().any(|wave| wave.region.is_some()) {
+        return Ok(None);
+    }
+    Ok(match (settings.unsplit, recent.map(|rate| rate.requests)) {
+        (Some(Unsplit::FirstDeploy), _) => Some(BakeFit::FirstDeploy),
+        (Some(Unsplit::NoHttp), _) | (_, Some(0)) => Some(BakeFit::Idle),
+        (_, Some(..BUSY_REQUESTS_MIN)) => Some(BakeFit::Quiet),
+        _ => None,
+    })
+}
+
+/// Whether no instance of the stable release's HTTP services serves, or of any service if it has
+/// none of those.
+fn is_down<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<bool, TablesError> {
+    let Some(stable) = &deployment.stable else { return Ok(false) };
+    let Some(stable) = tables.get::<Release>(&release_key(stable))? else { return Ok(false) };
+    let members = members(tables, &deployment.environment)?;
+    let reported = Reported::of(tables, &deployment.id(), &members)?;
+
+    let services = &stable.file.service;
+    let has_http = services.values().any(|service| service.speaks_http());
+    let mut facing_users = services.iter().filter(|(_, service)| service.speaks_http() == has_http);
+    Ok(!services.is_empty()
+        && facing_users.all(|(name, _)| reported.service(name).serving.is_empty()))
+}
+
+/// Keeps only the last bake of each wave whose index `bakes`. The release gets users only in a
+/// bake, so the other steps get the share of the bake before them.
+fn keep_bakes(plan: &mut Plan, bakes: impl Fn(usize) -> bool) {
+    let mut weight = Weight::ZERO;
+    for (index, wave) in plan.waves.iter_mut().enumerate() {
+        let last = wave.steps.iter().rposition(|step| step.gate == Gate::Bake);
+        for (place, step) in std::mem::take(&mut wave.steps).into_iter().enumerate() {
+            if step.gate != Gate::Bake {
+                wave.steps.push(Step { weight, ..step });
+            } else if Some(place) == last && bakes(index) {
+                weight = step.weight;
+                wave.steps.push(step);
+            }
+        }
+    }
+}

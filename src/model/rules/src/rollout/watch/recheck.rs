@@ -1,0 +1,201 @@
+//! Concludes from the gateways' measurements how a recheck goes on. This module reads no state.
+
+use swell_analysis::{Contrast, Figures, Finding, Limits, REQUESTS_MIN};
+use swell_records::{
+    failing_requests::FailureRate,
+    rollout::{
+        Evidence, TrafficEvidence,
+        watch::{HoldCause, Recheck, RecheckStage, ReturnCause, Watch, WatchOutcome, WatchStep},
+    },
+};
+use swell_values::units::Millis;
+
+use crate::rise::is_elevated;
+
+/// The time after which a round may conclude that nothing is wrong, or that both releases are
+/// alike. A request that hangs takes some seconds to count as failed.
+const ROUND_MIN: Millis = Millis::from_secs(20);
+/// The time after which a round concludes from what it has.
+const ROUND_MAX: Millis = Millis::from_secs(60);
+/// The same at half, while requests are too few.
+const QUIET_ROUND_MAX: Millis = Millis::from_secs(900);
+/// A held recheck starts a new round this often, so that it judges the present.
+const HELD_ROUND_MAX: Millis = Millis::from_secs(1800);
+
+/// The old release has had enough requests once it would have failed this many of them, if it were
+/// like the new one. The chance that it then fails none is about 1 in 3,000.
+const EXPECTED_FAILURES_MIN: f64 = 8.0;
+
+/// How one service fares in the current round.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Comparison {
+    pub evidence: TrafficEvidence,
+    pub contrast: Contrast,
+    /// Whether the gateways can record no more failures in this round.
+    pub is_full: bool,
+}
+
+impl Comparison {
+    pub(super) fn is_new_worse(&self) -> bool {
+        self.contrast == Contrast::NewIsWorse
+            || matches!(self.evidence.assessment.finding, Finding::Worse(_))
+    }
+}
+
+/// One look at a running recheck.
+pub(super) struct Look<'a> {
+    pub watch: &'a Watch,
+    pub recheck: &'a Recheck,
+    pub comparison: &'a Comparison,
+    pub limits: Limits,
+    /// The duration of the round so far.
+    pub elapsed: Millis,
+}
+
+impl Look<'_> {
+    /// None while the round goes on.
+    pub fn next_step(&self) -> Option<WatchStep> {
+        if self.comparison.contrast == Contrast::OldIsWorse {
+            return Some(self.returning(ReturnCause::OldIsNoBetter));
+        }
+        match self.recheck.stage {
+            RecheckStage::Tenth => self.at_a_tenth(),
+            _ if self.comparison.is_new_worse() && !self.may_be_uneven_load() => {
+                Some(self.when_worse())
+            }
+            RecheckStage::Half => self.at_half(),
+            RecheckStage::Held(_) => {
+                let is_stale = self.recheck.worse_before.is_some() && self.is_new_fine();
+                let is_due = self.comparison.is_full || is_stale || self.elapsed >= HELD_ROUND_MAX;
+                (is_due && self.elapsed >= ROUND_MAX).then_some(WatchStep::Repeat(None))
+            }
+        }
+    }
+
+    /// Going to half harms nobody, so it takes less evidence than a rollback.
+    fn at_a_tenth(&self) -> Option<WatchStep> {
+        let new = self.new_rate();
+        let old = self.old_rate();
+        let is_old_tried = new.share() * old.requests as f64 >= EXPECTED_FAILURES_MIN;
+        if self.comparison.is_new_worse() || is_old_tried && old.errors == 0 {
+            return Some(WatchStep::Widen(new));
+        }
+        let has_too_few_users = old.requests == 0 && new.errors >= REQUESTS_MIN;
+        if has_too_few_users {
+            return Some(WatchStep::Widen(new));
+        }
+        if self.elapsed < ROUND_MIN {
+            return None;
+        }
+
+        let is_late = self.elapsed >= ROUND_MAX;
+        if self.is_new_fine() && (is_late || new.requests >= REQUESTS_MIN) {
+            // Failures that end twice, just when a tenth of the load is gone, come from the load.
+            let has_ended_before =
+                self.watch.outcome == Some(WatchOutcome::Returned(ReturnCause::FailuresEnded));
+            return Some(if has_ended_before {
+                WatchStep::Widen(self.recheck.under_load)
+            } else {
+                self.returning(ReturnCause::FailuresEnded)
+            });
+        }
+
+        if self.does_old_fail_too() {
+            return (is_old_tried || is_late).then(|| self.returning(ReturnCause::OldIsNoBetter));
+        }
+        (is_late || self.is_new_slower()).then_some(WatchStep::Widen(new))
+    }
+
+    /// An instance that was overloaded first has to work off its queue. A rollback therefore needs
+    /// two rounds in a row, without improvement.
+    fn when_worse(&self) -> WatchStep {
+        let figures = self.comparison.evidence.assessment.new;
+        match self.recheck.worse_before {
+            Some(before) if !has_improved(before, figures) => {
+                WatchStep::RollBack(Evidence::Traffic(self.evidence()))
+            }
+            _ => WatchStep::Repeat(Some(figures)),
+        }
+    }
+
+    fn at_half(&self) -> Option<WatchStep> {
+        if self.elapsed < ROUND_MIN {
+            return None;
+        }
+        let new = self.new_rate();
+        let old = self.old_rate();
+        let holding = |cause| Some(WatchStep::Hold(cause, self.evidence()));
+        let finding = self.comparison.evidence.assessment.finding;
+        let is_suspect = self.comparison.is_new_worse() || matches!(finding, Finding::Suspect(_));
+        let is_late = self.elapsed >= ROUND_MAX;
+        if is_suspect {
+            return if is_late { holding(HoldCause::Unproven) } else { None };
+        }
+
+        let has_enough = new.requests.saturating_add(old.requests) >= REQUESTS_MIN;
+        if !has_enough {
+            let is_over = self.elapsed >= QUIET_ROUND_MAX || is_late && self.is_new_fine();
+            return is_over.then(|| self.returning(ReturnCause::TooFewRequests));
+        }
+
+        if new.requests.min(old.requests) == 0 {
+            holding(HoldCause::Unproven)
+        } else if is_elevated(old, self.watch.usual) && self.does_old_fail_too() {
+            (is_late || finding != Finding::Leaning)
+                .then(|| self.returning(ReturnCause::OldIsNoBetter))
+        } else if self.is_new_fine() {
+            holding(HoldCause::Load)
+        } else if is_late {
+            holding(HoldCause::Unproven)
+        } else {
+            None
+        }
+    }
+
+    /// Half of the users are never exactly half of the load. Near the limit of both releases, the
+    /// one with more requests fails alone, though far less than it did under the full load.
+    fn may_be_uneven_load(&self) -> bool {
+        let new = self.new_rate();
+        new.requests > self.old_rate().requests
+            && new.share() < self.recheck.under_load.share() / 2.0
+    }
+
+    fn is_new_fine(&self) -> bool {
+        let new = self.new_rate();
+        new.requests > 0 && !is_elevated(new, self.watch.usual) && !self.is_new_slower()
+    }
+
+    fn is_new_slower(&self) -> bool {
+        let assessment = &self.comparison.evidence.assessment;
+        let medians = assessment.new.p50_us.zip(assessment.old.p50_us);
+        medians.is_some_and(|(new, old)| new as f64 > self.limits.slow_us(old as f64))
+    }
+
+    fn does_old_fail_too(&self) -> bool {
+        self.old_rate().share() > self.new_rate().share() / 2.0 && !self.is_new_slower()
+    }
+
+    fn new_rate(&self) -> FailureRate {
+        self.comparison.evidence.assessment.new.into()
+    }
+
+    fn old_rate(&self) -> FailureRate {
+        self.comparison.evidence.assessment.old.into()
+    }
+
+    fn evidence(&self) -> Box<TrafficEvidence> {
+        Box::new(self.comparison.evidence.clone())
+    }
+
+    fn returning(&self, cause: ReturnCause) -> WatchStep {
+        WatchStep::Return(cause, self.evidence())
+    }
+}
+
+/// Whether failures have fallen by a third, or a slow median by a tenth.
+fn has_improved(before: Figures, now: Figures) -> bool {
+    const SLOW_US: u64 = 500_000;
+    let medians = before.p50_us.zip(now.p50_us);
+    let is_faster = medians.is_some_and(|(before, now)| before > SLOW_US && now < before / 10 * 9);
+    is_faster || FailureRate::from(now).share() < FailureRate::from(before).share() * 2.0 / 3.0
+}

@@ -1,0 +1,71 @@
+//! Lets tests and the simulation show the watch a fault, without gateways.
+
+use swell_analysis::{Contrast, Figures, Finding};
+use swell_records::{
+    failing_requests::FailureRate,
+    rollout::{Deployment, RolloutAction, RolloutHead},
+    tables::{ReadTables, key},
+};
+use swell_values::units::{Millis, Timestamp};
+
+use super::{WatchReading, WatchTimers, next_watch_step};
+use crate::rollout::checks::compare;
+
+/// What makes requests fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    None,
+    /// The new release fails under any load.
+    Release,
+    /// A release fails if it has more than this percentage of the users.
+    Above(u64),
+    /// Both releases fail.
+    Outage,
+}
+
+impl Fault {
+    fn figures(self, is_new: bool, percent: u64) -> Figures {
+        let fails = match self {
+            Self::None => false,
+            Self::Release => is_new,
+            Self::Above(limit) => percent > limit,
+            Self::Outage => true,
+        };
+        let requests = percent * 10;
+        Figures { requests, errors: if fails { requests / 2 } else { 0 }, ..Figures::default() }
+    }
+}
+
+/// The first step that a new leader takes within 40 seconds of `fault`.
+pub fn step_under<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    fault: Fault,
+) -> Option<RolloutAction> {
+    let split = deployment.split.as_ref()?;
+    let rollout: RolloutHead = tables.get(&key(deployment.open_watch()?.rollout.0)).unwrap()?;
+    let percent = deployment.recheck().map_or(100, |recheck| recheck.stage.weight().0 / 10_000);
+    let new = fault.figures(true, percent.into());
+    let old = fault.figures(false, (100 - percent).into());
+
+    let mut comparisons = compare(&rollout, split, &Default::default());
+    for comparison in &mut comparisons {
+        let assessment = &mut comparison.evidence.assessment;
+        assessment.new = new;
+        assessment.old = old;
+        assessment.finding = Finding::Fine;
+        let is_worse = new.errors > 0 && old.errors == 0;
+        comparison.contrast = if is_worse { Contrast::NewIsWorse } else { Contrast::Alike };
+    }
+
+    let mut timers = WatchTimers::default();
+    let old = fault.figures(false, 10).into();
+    let mut reading = WatchReading { old, comparisons, ..WatchReading::default() };
+    (1..=4).find_map(|look| {
+        reading.new = FailureRate { requests: new.requests * look, errors: new.errors * look };
+        reading.monotonic = Millis::from_secs(10 * look);
+        let now = deployment.watch.as_ref()?.concluded_at.unwrap_or(Timestamp(0));
+        let later = now.plus(Millis::from_secs(70));
+        next_watch_step(tables, deployment, &rollout, &reading, &mut timers, later).unwrap()
+    })
+}

@@ -1,0 +1,174 @@
+//! Tests the watch after a switch, and the bakes that a small site and a fix wait for.
+
+use serde_json::Value;
+
+use super::shop::{Behavior, GOOD, Shop, assert_all_get, instances, users};
+use crate::{
+    harness::{Client, require_root},
+    traffic::ask,
+};
+
+const NO_BAKE: &str = "bake = '0s'";
+
+fn deployment(client: &Client) -> Value {
+    client.try_get("/v1/deployments").unwrap_or_default()["items"][0].clone()
+}
+
+fn wait_for_watch(client: &Client, state: &str) {
+    client.wait_until(&format!("the watch is {state}"), |client| {
+        deployment(client)["watch"]["state"] == state
+    });
+}
+
+/// Requests `path` from each instance whose release begins with `release`.
+fn control(client: &Client, release: &str, path: &str) {
+    for (_, address) in instances(client).iter().filter(|(name, _)| name.starts_with(release)) {
+        ask(*address, "shop", path).unwrap();
+    }
+}
+
+#[test]
+fn release_that_breaks_after_its_rollout_goes_back_by_itself() {
+    require_root();
+    let (dev, mut shop) = Shop::on_targets(1);
+    let users = users(dev.gateway);
+    shop.deploy(&dev, GOOD, NO_BAKE);
+    control(&dev, "shop@2", "/break");
+
+    dev.wait_until("it is rolled back", |dev| deployment(dev)["stable"] == "shop@1");
+    assert_all_get(&dev, &users, "shop 1");
+    wait_for_watch(&dev, "rolled-back");
+    assert_eq!(dev.get("/v1/rollouts/r2")["quarantined"], true);
+    for command in [["why", "r2"], ["status", "shop"]] {
+        let said = dev.ok(&command);
+        assert!(said.contains("shop@2 was rolled back after it had all users"), "{said}");
+    }
+    users.stop();
+}
+
+#[test]
+fn fix_for_an_outage_reaches_all_users_without_the_default_bakes() {
+    require_root();
+    let (dev, mut shop) = Shop::starting_with(Behavior { failing: 1.0, delay_ms: 0, ..GOOD });
+    let users = users(dev.gateway);
+    assert_eq!(shop.deploy(&dev, GOOD, "")["state"], "deployed");
+    assert_all_get(&dev, &users, "shop 2");
+    let why = dev.ok(&["why", "r2"]);
+    assert!(why.contains("the old release fails most") && !why.contains("swell rollback"), "{why}");
+    users.stop();
+}
+
+mod full {
+    use std::{io::Write as _, net::TcpStream};
+
+    use super::*;
+    use crate::servers::{Servers, Setup};
+
+    fn bakes_ms(rollout: &Value) -> Vec<u64> {
+        let verdicts = rollout["verdicts"].as_array().unwrap();
+        verdicts.iter().filter_map(|verdict| verdict["details"]["duration_ms"].as_u64()).collect()
+    }
+
+    #[test]
+    fn first_deploy_has_no_bake_and_a_later_one_without_traffic_has_a_minute() {
+        require_root();
+        let (dev, mut shop) = Shop::starting_with(GOOD);
+        assert!(bakes_ms(&shop.ended(&dev)).is_empty());
+        shop.push(&dev, GOOD, "");
+        shop.rollout_when(&dev, "a bake", |rollout| {
+            rollout["gate"]["elapsed_ms"].as_u64() > Some(25_000)
+        });
+        assert_eq!(bakes_ms(&shop.ended(&dev)), [60_000]);
+    }
+
+    #[test]
+    fn new_leader_finishes_a_recheck() {
+        require_root();
+        let servers =
+            Servers::start(Setup { runners: 1, agents: 1, gateway: true, ..Setup::default() });
+        let leader = servers.leader();
+        let client = servers.at(servers.others(leader)[0]);
+        let mut shop = Shop::deployed(&client);
+        let users = users(client.gateway);
+        shop.deploy(&client, GOOD, NO_BAKE);
+        control(&client, "shop@2", "/break");
+
+        wait_for_watch(&client, "comparing");
+        servers.kill(leader);
+        wait_for_watch(&client, "rolled-back");
+        assert_eq!(deployment(&client)["watch"]["rechecks"], 1);
+        assert_all_get(&client, &users, "shop 1");
+        users.stop();
+    }
+
+    #[test]
+    fn shared_outage_does_not_stop_a_blue_green_deploy() {
+        require_root();
+        let (dev, mut shop) = Shop::on_targets(1);
+        let users = users(dev.gateway);
+        assert_all_get(&dev, &users, "shop 1");
+        shop.push(&dev, GOOD, "strategy = 'blue-green'\nbake = '20s'");
+        shop.on_trial(&dev);
+        control(&dev, "shop", "/break");
+
+        assert_eq!(shop.ended(&dev)["state"], "deployed");
+        wait_for_watch(&dev, "not-at-fault");
+        users.stop();
+    }
+
+    #[test]
+    fn release_that_hangs_after_a_blue_green_switch_is_rolled_back() {
+        require_root();
+        let (dev, mut shop) = Shop::on_targets(1);
+        let users = users(dev.gateway);
+        shop.push(&dev, GOOD, "strategy = 'blue-green'\nbake = '1h'");
+        shop.on_trial(&dev);
+        let (_, newest) = instances(&dev).into_iter().max().unwrap();
+        write!(TcpStream::connect(newest).unwrap(), "GET /hang HTTP/1.0\r\n\r\n").unwrap();
+
+        assert_all_get(&dev, &users, "shop 1");
+        shop.rollout_when(&dev, "a quarantine", |rollout| rollout["quarantined"] == true);
+        users.stop();
+    }
+
+    #[test]
+    fn release_that_is_fine_at_half_stays_there_until_a_person_decides() {
+        require_root();
+        let (dev, mut shop) = Shop::on_targets(1);
+        let users = users(dev.gateway);
+        shop.deploy(&dev, GOOD, "bake = '0s'\nkeep_warm = '20s'");
+        control(&dev, "shop@2", "/break");
+        dev.wait_until("it has half of the load", |dev| deployment(dev)["split"]["share"] == 50.0);
+        control(&dev, "shop@2", "/recover");
+
+        wait_for_watch(&dev, "held");
+        assert_eq!(instances(&dev).len(), 2, "the old release outlasts its warm time");
+        assert!(dev.ok(&["status", "shop"]).contains("swell promote r2"));
+        dev.ok(&["promote", "r2"]);
+        assert_all_get(&dev, &users, "shop 2");
+        users.stop();
+    }
+
+    #[test]
+    fn irreversible_release_a_command_and_a_flag_lead_only_to_an_alert() {
+        require_root();
+        let run = ["run", "shop", "-e", "production", "--", "/bin/true"];
+        let flag = ["flag", "set", "shop", "cart", "on", "-e", "production"];
+        for (keys, command, expected) in [
+            ("irreversible = true", &["status"][..], "is irreversible"),
+            ("", &run[..], "may have changed the schema"),
+            ("", &flag[..], "swell flag undo shop cart"),
+        ] {
+            let (dev, mut shop) = Shop::on_targets(1);
+            let users = users(dev.gateway);
+            shop.deploy(&dev, GOOD, &format!("{NO_BAKE}\n{keys}"));
+            dev.ok(command);
+            control(&dev, "shop@2", "/break");
+
+            wait_for_watch(&dev, "alerted");
+            dev.wait_until(expected, |dev| dev.ok(&["status", "shop"]).contains(expected));
+            assert_eq!(deployment(&dev)["split"]["share"], 100.0);
+            users.stop();
+        }
+    }
+}
