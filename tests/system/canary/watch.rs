@@ -153,7 +153,7 @@ mod full {
     fn irreversible_release_a_command_and_a_flag_lead_only_to_an_alert() {
         require_root();
         let run = ["run", "shop", "-e", "production", "--", "/bin/true"];
-        let flag = ["flag", "set", "shop", "cart", "on", "-e", "production"];
+        let flag = ["flag", "set", "shop", "cart", "--on=100%", "-e", "production"];
         for (keys, command, expected) in [
             ("irreversible = true", &["status"][..], "is irreversible"),
             ("", &run[..], "may have changed the schema"),

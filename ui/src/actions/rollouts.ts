@@ -170,6 +170,20 @@ export const promote = ({ id, pipeline, environment, release, wave, wait_code }:
   },
 });
 
+export const keep = (pipeline: string, environment: string, id: string): Action => ({
+  label: "Keep the new release",
+  icon: FastForward,
+  title: `Keep the release of rollout ${id}`,
+  effect: "This gives all users to the new release and ends the watch, so nothing moves them back if it fails again.",
+  needs: { permission: "skip-gate", pipeline, environment },
+  reason: "optional",
+  command: () => ["promote", id],
+  async run({ why }, headers) {
+    await api.POST("/v1/rollouts/{id}/promote", { params: { path: { id } }, body: { why, force: false, all: false }, headers });
+    return { done: "The new release has all users." };
+  },
+});
+
 export const abort = ({ id, pipeline, release, environment, stable, irreversible }: Rollout): Action => ({
   label: "Abort",
   icon: CircleStop,

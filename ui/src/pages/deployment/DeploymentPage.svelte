@@ -5,6 +5,7 @@
   import { endMaintenance } from "../../actions/domains";
   import { hold, liftHold } from "../../actions/protection";
   import { deploy, deployDetached, restart, rollBack } from "../../actions/rollouts";
+  import WatchNotice from "../../actions/WatchNotice.svelte";
   import { api } from "../../api/client";
   import { affecting, query, slowPoll } from "../../api/query.svelte";
   import type { Deployment } from "../../api/types";
@@ -100,6 +101,8 @@
     {#if deployment}
       {const { health, split, rollout, next } = $derived(deployment)}
       {#if health.state !== "healthy"}<Notice tone={lookOf(health.state).tone} text={health.summary} hint={health.hint} />{/if}
+      <WatchNotice of={deployment} />
+      {#if deployment.flag_warning}<Notice text={deployment.flag_warning.summary} hint={deployment.flag_warning.hint} />{/if}
       {#if deployment.detached}
         <Notice text="Detached since a restore: {deployment.detached.summary}" hint={deployment.detached.hint} />
       {/if}

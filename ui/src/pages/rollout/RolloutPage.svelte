@@ -4,6 +4,7 @@
   import { clearQuarantine } from "../../actions/administration";
   import RolloutActions from "../../actions/RolloutActions.svelte";
   import { rollBack } from "../../actions/rollouts";
+  import WatchNotice from "../../actions/WatchNotice.svelte";
   import { api } from "../../api/client";
   import { affecting, fastPoll, query, slowPoll, type Query } from "../../api/query.svelte";
   import type { Why } from "../../api/types";
@@ -77,6 +78,7 @@
             hint={rollout.health.hint}
           />
         {/if}
+        {#if rollout.ended}<WatchNotice of={rollout} />{/if}
         <Progress {rollout} summary={explained.summary} hint={explained.hint} />
         {#each rollout.warnings ?? [] as { summary }, place (place)}<Notice text={summary} />{/each}
         {#if rollout.has_new_errors}<NewErrors {id} release={rollout.release} />{/if}

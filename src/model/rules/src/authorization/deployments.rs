@@ -71,6 +71,7 @@ impl<T: ReadTables> Proposer<'_, T> {
             | EnvironmentAction::CatchUp { .. }
             | EnvironmentAction::StartRotation { .. }
             | EnvironmentAction::StopWarmRelease { .. }
+            | EnvironmentAction::WatchFlags { .. }
             | EnvironmentAction::RecordFailingRequests { .. } => self.administers(),
         }
     }
@@ -105,6 +106,9 @@ impl<T: ReadTables> Proposer<'_, T> {
             | RolloutAction::RecordElapsed { .. }
             | RolloutAction::RecordVerdict { .. }
             | RolloutAction::BeginRound { .. }
+            | RolloutAction::Watch { .. }
+            | RolloutAction::RefitBake { .. }
+            | RolloutAction::PassFix { .. }
             | RolloutAction::ReplaceCanary { .. }
             | RolloutAction::Warn { .. }
             | RolloutAction::RecordNewErrors { .. }

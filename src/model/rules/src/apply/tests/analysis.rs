@@ -20,6 +20,7 @@ use swell_wire::routing::traffic::{
 };
 
 use super::splits::{SecondDeploy, abort, baking, second_deploy, text};
+use super::watch::switched;
 use crate::{
     failing_requests::{self, Advice},
     health::DeploymentHealth,
@@ -164,12 +165,15 @@ fn release_that_fails_requests_or_is_slower_fails_long_before_its_bake_ends() {
 }
 
 #[test]
-fn blue_green_is_compared_with_the_last_minutes_of_the_old_release() {
+fn comparison_with_the_past_starts_a_recheck_or_else_asks_a_person() {
+    assert!(begins_recheck(HALF_FAIL, 5));
+
+    // These targets report no warm instances.
     let mut deploy = second_deploy(2, "strategy = 'blue-green'");
     deploy.converge();
     assert_eq!(
         judged(&deploy, HALF_FAIL, 5),
-        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+        Some((Verdict::Inconclusive, Finding::Worse(Symptom::Errors)))
     );
     assert_eq!(judged(&deploy, FINE, 10), Some((Verdict::Pass, Finding::Fine)));
 }
@@ -206,14 +210,69 @@ fn release_with_too_few_requests_proceeds_unjudged_unless_the_file_asks_for_a_pa
 
 #[test]
 fn release_that_plainly_fails_its_few_users_does_not_pass_unjudged() {
-    let mut deploy = second_deploy(2, "strategy = 'blue-green'");
+    let load = Load { per_second: 1, ..HALF_FAIL };
+    assert_eq!(judged(&switched(), load, 10), None);
+    assert!(begins_recheck(load, 70));
+}
+
+/// Whether `seconds` of `load` after a blue-green switch move a tenth of the users back.
+fn begins_recheck(load: Load, seconds: u64) -> bool {
+    let mut deploy = switched();
+    let readings = readings(&deploy, &recorded(&deploy, load, seconds), seconds);
+    deploy.world.ok(action(&deploy, &readings, seconds).unwrap());
+    deploy.traffic() == "90%"
+}
+
+/// The action after `seconds` in which each release got `requests`, and one of them failed all.
+fn after_requests(
+    deploy: &SecondDeploy,
+    requests: u64,
+    is_new_bad: bool,
+    seconds: u64,
+) -> Option<RolloutAction> {
+    let mut report = recorded(deploy, Load { per_second: 0, ..FINE }, seconds);
+    let shares = deploy.split().at_gateway("").shares;
+    let mut recorder = Recorder::new(shares, Default::default(), 0, Totals::default(), 0);
+    for number in 0..requests {
+        let at = number * seconds * 1000 / requests;
+        recorder.record(User(number), Outcome { failed: is_new_bad, ..GOOD }, at);
+        let control = User(u64::from(shares.weight.0) + number);
+        recorder.record(control, Outcome { failed: !is_new_bad, ..GOOD }, at);
+    }
+    report.report = recorder.report();
+    action(deploy, &readings(deploy, &report, seconds), seconds)
+}
+
+#[test]
+fn fix_for_an_outage_ends_its_bake_at_the_minimum_and_must_show_itself_again_in_the_next() {
+    let mut deploy = baking("bake = '1h'");
+    let edit = swell_records::fleet::EnvironmentEdit {
+        min_bake: Some(Millis::from_secs(30)),
+        ..Default::default()
+    };
+    let name = deploy.head().environment;
+    deploy.world.ok(swell_records::fleet::EnvironmentAction::Edit { name, edit });
+    assert_eq!(after_requests(&deploy, 20, false, 29), None);
+
+    deploy.world.ok(after_requests(&deploy, 20, false, 30).unwrap());
+    assert_eq!(deploy.head().step_duration(), Millis::from_secs(30));
+    deploy.pass();
     deploy.converge();
-    let verdicts =
-        [10, 70].map(|seconds| judged(&deploy, Load { per_second: 1, ..HALF_FAIL }, seconds));
-    assert!(
-        matches!(verdicts, [None, Some((Verdict::Suspect | Verdict::Fail, _))]),
-        "{verdicts:?}"
-    );
+    assert_eq!(deploy.head().step_duration(), Millis::from_secs(3600));
+}
+
+#[test]
+fn idle_bake_grows_with_the_first_request_and_lasts_while_all_requests_have_failed() {
+    let mut deploy = baking("bake = '1m'\ntraffic = ['12%', '50%']");
+    let mut rollout = deploy.world.rollout(deploy.id);
+    rollout.settings.fit = Some(swell_records::rollout::state::BakeFit::Idle);
+    deploy.world.store(rollout);
+
+    deploy.world.ok(after_requests(&deploy, 1, true, 60).unwrap());
+    assert_eq!(deploy.head().step_duration(), Millis::from_secs(300));
+    assert_eq!(after_requests(&deploy, 2, true, 400), None);
+    deploy.world.ok(after_requests(&deploy, 3, true, 500).unwrap());
+    assert_eq!(deploy.traffic(), "0%");
 }
 
 #[test]

@@ -74,17 +74,22 @@ pub fn next_check<T: ReadTables>(
         concluded.push((Gate::Analysis, traffic::during_maintenance(rollout)));
     }
 
-    let mut full_round = None;
+    let mut other_action = None;
 
     if let Some((split, reading)) = deployment.split.as_ref().zip(readings.traffic.as_ref())
         && (reading.key.rollout, reading.key.round) == (split.rollout, split.rounds)
     {
-        concluded.extend(
-            traffic::conclude(&verdicts_of(tables, rollout.id)?, rollout, split, elapsed, reading)
-                .map(|conclusion| (Gate::Analysis, conclusion)),
-        );
-        full_round =
-            reading.traffic.reports.values().any(|report| report.is_full()).then_some(split.rounds);
+        let is_full = reading.traffic.reports.values().any(|report| report.is_full());
+        other_action = is_full
+            .then_some(RolloutAction::BeginRound { rollout: rollout.id, after: split.rounds });
+
+        let verdicts = verdicts_of(tables, rollout.id)?;
+        let conclusion = traffic::conclude(&verdicts, rollout, split, elapsed, reading);
+        match review(tables, &deployment, rollout, elapsed, reading, conclusion)? {
+            Reviewed::Wait => {}
+            Reviewed::Conclude(conclusion) => concluded.push((Gate::Analysis, *conclusion)),
+            Reviewed::Propose(action) => other_action = Some(*action),
+        }
     }
 
     let release: Option<Release> = if readings.gates.is_empty() {
@@ -115,7 +120,7 @@ pub fn next_check<T: ReadTables>(
     let first = concluded.into_iter().min_by_key(|(_, (verdict, _))| *verdict != Verdict::Fail);
     let verdict =
         first.map(|(gate, (verdict, evidence))| rollout.verdict_of(gate, verdict, evidence));
-    Ok(verdict.or(full_round.map(|after| RolloutAction::BeginRound { rollout: rollout.id, after })))
+    Ok(verdict.or(other_action))
 }
 
 /// Turns the failures that the old release shares into suspicions.

@@ -1,7 +1,7 @@
 //! Reviews the conclusion of an analysis in the light of the rollout's circumstances: a release
 //! without a control group, a release that ends an outage, and a bake that follows its traffic.
 
-use swell_analysis::{Contrast, Finding, Report, Rules, Symptom, contrast};
+use swell_analysis::{Contrast, Finding, Report, Rules, Severity, Symptom, contrast};
 use swell_records::{
     cluster::Cluster,
     failing_requests::FailureRate,
@@ -53,7 +53,7 @@ impl From<Option<Conclusion>> for Reviewed {
 pub fn compare(rollout: &RolloutHead, split: &Split, traffic: &TrialTraffic) -> Vec<Comparison> {
     let results = assess(&[], rollout, split, traffic);
     let groups = results.len() as u32;
-    let compared = |evidence: TrafficEvidence| {
+    let compared = |mut evidence: TrafficEvidence| {
         let rules = Rules {
             shares: split.at_gateway(evidence.region.as_deref().unwrap_or_default()).shares,
             limits: rollout.settings.analysis.limits(),
@@ -62,11 +62,11 @@ pub fn compare(rollout: &RolloutHead, split: &Split, traffic: &TrialTraffic) -> 
             sequential: true,
         };
         let report = traffic.reports.get(&(evidence.service.clone(), evidence.region.clone()));
-        Comparison {
-            contrast: report.map_or(Contrast::TooFewRequests, |report| contrast(report, &rules)),
-            is_full: report.is_some_and(Report::is_full),
-            evidence,
+        let contrast = report.map_or(Contrast::TooFewRequests, |report| contrast(report, &rules));
+        if contrast == Contrast::NewIsWorse {
+            evidence.assessment.finding = Finding::Worse(Symptom::Errors);
         }
+        Comparison { contrast, is_full: report.is_some_and(Report::is_full), evidence }
     };
     results.into_iter().map(compared).collect()
 }
@@ -148,10 +148,9 @@ fn review_blame<T: ReadTables>(
 fn evidence_of_fix(results: &[TrafficEvidence]) -> Option<&TrafficEvidence> {
     let new = FailureRate::sum(results.iter().map(|result| result.assessment.new));
     let old = FailureRate::sum(results.iter().map(|result| result.assessment.old));
-    let has_other_fault = results.iter().any(|result| match result.assessment.finding {
-        Finding::Worse(symptom) | Finding::Suspect(symptom) => symptom != Symptom::Latency,
-        _ => false,
-    });
+    let mut concerns = results.iter().flat_map(|result| &result.details.concerns);
+    let has_other_fault = concerns
+        .any(|concern| concern.symptom != Symptom::Latency && concern.severity != Severity::Warn);
 
     let is_outage = old.errors >= OUTAGE_ERRORS_MIN && old.share() > 0.5;
     // The chance that a release like the old one serves that many requests in a row.
@@ -179,6 +178,7 @@ fn pass_fix<T: ReadTables>(
 
     let mut evidence = Box::new(fix.clone());
     evidence.assessment.finding = Finding::Fine;
+    evidence.details.concerns.clear();
     let RolloutHead { id, wave, step, .. } = *rollout;
     let pass = RolloutAction::PassFix { rollout: id, wave, step, elapsed, evidence };
     Ok(Reviewed::Propose(Box::new(pass)))
