@@ -16,6 +16,7 @@ export type Difference = Schemas["DifferenceView"];
 export type Environment = Schemas["EnvironmentView"];
 export type FailedTarget = Schemas["TargetFailureView"];
 export type Flag = Schemas["FlagView"];
+export type Grant = Schemas["GrantView"];
 export type Impact = Schemas["ImpactView"];
 export type LogChunk = Schemas["LogLine"];
 export type Plan = Schemas["PlanView"];

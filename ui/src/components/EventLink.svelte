@@ -12,6 +12,7 @@
     task: to.task,
     pipeline: to.pipeline,
     target: to.target,
+    team: to.team,
     release: (id) => to.pipeline(pipelineOf(id)),
     environment: (name) => (event.pipeline ? to.deployment(event.pipeline, name) : "/ui/environments"),
     secret: () => "/ui/secrets",

@@ -49,5 +49,6 @@ export const to = {
   rollout: (id: string) => address("rollouts", id),
   task: (id: string) => address("tasks", id),
   deployment: (pipeline: string, environment: string) => address("deployments", pipeline, environment),
+  team: (name: string) => address("teams", name),
   target: (name: string) => address("targets", name),
 };

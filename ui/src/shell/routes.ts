@@ -1,5 +1,5 @@
 // Lists the pages of the dashboard and their addresses.
-import { Activity, Boxes, KeyRound, Layers, LayoutDashboard, Server } from "lucide";
+import { Activity, Boxes, KeyRound, Layers, LayoutDashboard, Server, Users } from "lucide";
 import type { Component } from "svelte";
 import ActivityPage from "../pages/activity/ActivityPage.svelte";
 import BuildPage from "../pages/build/BuildPage.svelte";
@@ -14,6 +14,8 @@ import PipelinePage from "../pages/pipeline/PipelinePage.svelte";
 import RolloutPage from "../pages/rollout/RolloutPage.svelte";
 import SecretsPage from "../pages/secrets/SecretsPage.svelte";
 import TaskPage from "../pages/task/TaskPage.svelte";
+import TeamPage from "../pages/teams/TeamPage.svelte";
+import TeamsPage from "../pages/teams/TeamsPage.svelte";
 
 export const sections = [
   {
@@ -25,6 +27,7 @@ export const sections = [
   { label: "Fleet", href: "/ui/fleet", icon: Boxes, covers: /^\/ui\/(fleet|targets)/ },
   { label: "Environments", href: "/ui/environments", icon: Layers, covers: /^\/ui\/environments/ },
   { label: "Secrets", href: "/ui/secrets", icon: KeyRound, covers: /^\/ui\/secrets/ },
+  { label: "Teams", href: "/ui/teams", icon: Users, covers: /^\/ui\/teams/ },
   { label: "Cluster", href: "/ui/cluster", icon: Server, covers: /^\/ui\/cluster/ },
   { label: "Activity", href: "/ui/activity", icon: Activity, covers: /^\/ui\/activity/ },
 ];
@@ -41,6 +44,8 @@ const routes: [RegExp, Component<any>][] = [
   [/^\/ui\/targets\/(?<name>[\w.-]+)$/, TargetPage],
   [/^\/ui\/environments$/, EnvironmentsPage],
   [/^\/ui\/secrets$/, SecretsPage],
+  [/^\/ui\/teams$/, TeamsPage],
+  [/^\/ui\/teams\/(?<name>[\w.-]+)$/, TeamPage],
   [/^\/ui\/cluster$/, ClusterPage],
   [/^\/ui\/activity$/, ActivityPage],
 ];

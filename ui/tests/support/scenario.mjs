@@ -97,6 +97,8 @@ export function pagesOf({ onTrial, rolledBack, failedBuild, runningBuild, task }
     target: "/ui/targets/web-eu-1",
     environments: "/ui/environments",
     secrets: "/ui/secrets",
+    teams: "/ui/teams",
+    team: "/ui/teams/default",
     cluster: "/ui/cluster",
     activity: "/ui/activity",
   };

@@ -26,7 +26,7 @@
     () =>
       api.GET("/v1/overview", { params: { query: { search: search.trim().toLowerCase() || undefined, cursor: paging.cursor } } }),
     {
-      on: about("build/", "rollout/", "task/", "release/", "pipeline/", "environment/", "target/", "gateway/"),
+      on: about("build/", "rollout/", "task/", "release/", "pipeline/", "environment/", "target/", "gateway/", "team/"),
       every: ({ rollouts }) => (rollouts.some(({ gate, paused }) => gate && !paused) ? fastPoll : slowPoll),
     },
   );

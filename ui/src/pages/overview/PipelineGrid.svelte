@@ -57,9 +57,12 @@
     </tr>
   </thead>
   <tbody>
-    {#each overview.pipelines as { name, last_build: build, deployments } (name)}
+    {#each overview.pipelines as { name, team, last_build: build, deployments } (name)}
       <tr>
-        <th scope="row" class="truncate"><a href={to.pipeline(name)}>{name}</a></th>
+        <th scope="row" class="truncate">
+          <a href={to.pipeline(name)}>{name}</a>
+          {#if team && team !== "default"}<p class="muted small truncate">{team}</p>{/if}
+        </th>
         <td class="build">
           {#if build}
             <a class="cell" href={to.build(build.id)}>

@@ -16,6 +16,7 @@
   import Page from "../../components/Page.svelte";
   import Pager from "../../components/Pager.svelte";
   import { pushCommands } from "../../components/push";
+  import { to } from "../../shell/router.svelte";
   import { shortRef } from "../../text/format";
   import Deployments from "./Deployments.svelte";
   import Run from "./Run.svelte";
@@ -44,8 +45,9 @@
 <Page title={name} trail={[["Overview", "/"]]}>
   {#snippet subtitle()}
     {#if pipeline.data}
-      {const { source, file } = $derived(pipeline.data)}
+      {const { source, file, team } = $derived(pipeline.data)}
       <p class="truncate">Builds {"hosted" in source ? `the repository ${source.hosted}` : source.remote} with {file}</p>
+      {#if team !== "default"}<p>Belongs to team <a class="link" href={to.team(team)}>{team}</a></p>{/if}
     {/if}
   {/snippet}
   {#snippet actions()}
