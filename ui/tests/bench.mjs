@@ -6,6 +6,7 @@
 
 import { Browser, load, settled } from "./support/browser.mjs";
 import { Cluster } from "./support/cluster.mjs";
+import { count, firstView, reporter } from "./support/measure.mjs";
 import { FIRST_ERROR, growCluster, LONG_TIMEOUT_MS, rollOut } from "./support/scale.mjs";
 import { until } from "./support/wait.mjs";
 
@@ -14,36 +15,12 @@ const FULL = { servers: 3, targets: 50_000, pipelines: 2_000, deployed: 60, line
 const QUICK = { servers: 1, targets: 600, pipelines: 80, deployed: 3, lines: 20_000, runs: 2 };
 const size = process.argv.includes("--quick") ? QUICK : FULL;
 
-const median = (values) => [...values].sort((a, b) => a - b)[Math.floor(values.length / 2)];
-const count = (number) => number.toLocaleString("en-US");
-
-function report(name, values, unit, most, note = "") {
-  const ours = median(values);
-  const goal = most && { goal: `≤ ${most}`, met: ours <= most };
-  console.log(JSON.stringify({ bench: "ui", case: name, ours, unit, ...goal, runs: values.length, note }));
-}
+const report = reporter("ui");
 
 async function repeat(measure, runs = size.runs) {
   const results = [];
   while (results.length < runs) results.push(await measure(results.length));
   return results;
-}
-
-/** Loads a page with an empty cache. Times count from the start of the navigation. */
-async function firstView(page, route) {
-  await (await page.context().newCDPSession(page)).send("Network.clearBrowserCache");
-  await load(page, route);
-  return page.evaluate(() => {
-    const loaded = [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")];
-    const isApi = ({ name }) => new URL(name).pathname.startsWith("/v1/");
-    const [largest] = loaded.filter(isApi).sort((a, b) => b.decodedBodySize - a.decodedBodySize);
-    return {
-      ms: window.readyAt,
-      elements: document.querySelectorAll("*").length,
-      largest: { kB: largest.decodedBodySize / 1000, path: new URL(largest.name).pathname },
-      filesKB: loaded.filter((entry) => !isApi(entry)).reduce((sum, entry) => sum + entry.encodedBodySize / 1000, 0),
-    };
-  });
 }
 
 async function measurePages(page, routes) {

@@ -76,7 +76,7 @@ export async function rollOut(cluster, pipeline, environment) {
 }
 
 /** Each generator has a token of its own, since a token's rate limits how fast its agents are enrolled. */
-async function addSimulatedTargets(cluster, region, tier, first, agents) {
+export async function addSimulatedTargets(cluster, region, tier, first, agents) {
   const name = `loadgen-${first}`;
   const flags = { region, first, agents, label: `tier=${tier}`, every: 1, ramp: Math.ceil(agents / 200) };
   const args = [...Object.entries(flags), ...cluster.servers.map((server) => ["server", server])];

@@ -30,9 +30,16 @@ use crate::{setup, steps, ui};
 /// support.
 const BUILD: &str = "build --locked --profile release --package groundswell --package swell-bench --package swell-loadgen --bins";
 
-/// The one benchmark that is not part of `swell-bench`: `ui/tests/bench.mjs`, which prints the same
-/// lines.
-const UI: &str = "ui";
+/// The benchmarks that are scripts in `ui/tests`, and print the same lines as `swell-bench`. Each
+/// has a name, a script and a description.
+const IN_BROWSER: [(&str, &str, &str); 2] = [
+    ("teams", "bench-teams.mjs", "a member's Overview with 10,000 people and 500 teams"),
+    (
+        "ui",
+        "bench.mjs",
+        "the dashboard with 50,000 targets, 2,000 pipelines and a log of a million lines",
+    ),
+];
 
 /// The file of results, relative to the checkout.
 pub const RESULTS: &str = "docs/internals/benchmark-tables.md";
@@ -40,9 +47,9 @@ pub const RESULTS: &str = "docs/internals/benchmark-tables.md";
 /// Lists the available benchmarks.
 pub fn list() -> Result<()> {
     steps::run(&mut Command::new(build()?))?;
-    println!(
-        "{UI:<10} the dashboard with 50,000 targets, 2,000 pipelines and a log of a million lines"
-    );
+    for (name, _, what) in IN_BROWSER {
+        println!("{name:<10} {what}");
+    }
     Ok(())
 }
 
@@ -88,9 +95,9 @@ pub fn make_history(arguments: &[&str]) -> Result<()> {
 
 fn command(name: &str) -> Result<Command> {
     let program = build()?;
-    if name == UI {
+    if let Some((_, script, _)) = IN_BROWSER.iter().find(|(known, ..)| *known == name) {
         setup::run(setup::Purpose::Test)?;
-        return ui::script("bench.mjs", &program.with_file_name("swell"));
+        return ui::script(script, &program.with_file_name("swell"));
     }
     let mut command = Command::new(program);
     command.arg(name).current_dir(steps::root());
