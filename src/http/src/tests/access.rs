@@ -5,7 +5,7 @@ use reqwest::{Method, StatusCode};
 use swell_records::event::EventKind;
 
 use super::*;
-use crate::{Needs, openapi, rules};
+use crate::{Needs, On, auth::access_rules::ADMIN, openapi, rules};
 
 /// Turns a path pattern into a path to a resource that does not exist.
 fn concrete(path: &str) -> String {
@@ -81,12 +81,10 @@ async fn request_without_valid_token_is_refused_except_for_health_document_and_p
 async fn role_is_refused_what_it_may_not_do() {
     let server = Server::start().await;
     let before = *server.node.last_event().borrow();
+    // tests/system/access/matrix.txt has the operations on what teams own.
     for rule in rules().iter().filter(|rule| {
-        let changes_nothing = ["/v1/plans", "/v1/sign-in-links", "/v1/browser-sessions"]
-            .contains(&rule.path.as_str());
-        rule.method != Method::GET
-            && !changes_nothing
-            && !matches!(rule.needs, Needs::Git | Needs::Signature)
+        rule.needs == ADMIN
+            || matches!(rule.needs, Needs::OneOf(_) | Needs::JoinToken | Needs::Certificate)
     }) {
         let method = rule.method.clone();
         let (status, body) =
@@ -128,12 +126,12 @@ async fn role_is_refused_what_it_may_not_do() {
 /// The other tests derive their expectations from the table of endpoints, so they would not notice
 /// a wrong role in it.
 #[test]
-fn developer_changes_and_machines_reach_only_what_is_listed_here() {
+fn machines_reach_only_what_is_listed_here() {
     let reached = |role: Role| {
-        let is_allowed = |rule: &crate::Rule, role: Role| matches!(rule.needs, Needs::OneOf(roles) if roles.iter().any(|one| role.allows(*one)));
-        // Skip the endpoints that a viewer may call. The test above shows that they change nothing.
-        let is_read = |rule: &crate::Rule| role.is_person() && is_allowed(rule, Role::Viewer);
-        let rules = rules().into_iter().filter(|rule| is_allowed(rule, role) && !is_read(rule));
+        let rules = rules().into_iter().filter(|rule| match rule.needs {
+            Needs::OneOf(machines) | Needs::Permission { machines, .. } => machines.contains(&role),
+            _ => false,
+        });
         // Each of these checks that the attempt is live and assigned to the runner.
         let rules = rules.filter(|rule| {
             role != Role::Runner || !rule.path.starts_with("/v1/attempts/{build}/{attempt}/")
@@ -143,43 +141,6 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
         lines.sort();
         lines
     };
-
-    let developer = [
-        "DELETE /v1/environments/{name}/deployments/{pipeline}/hold",
-        "DELETE /v1/environments/{name}/deployments/{pipeline}/maintenance",
-        "GET /v1/pipelines/{name}/logs",
-        "GET /v1/rollouts/{id}/preview",
-        "GET /v1/tasks/{id}/output",
-        "POST /v1/builds",
-        "POST /v1/builds/{id}/cancel",
-        "POST /v1/builds/{id}/retry",
-        "POST /v1/builds/{id}/verify",
-        "POST /v1/environments/{name}/deployments/{pipeline}/hold",
-        "POST /v1/environments/{name}/deployments/{pipeline}/maintenance",
-        "POST /v1/environments/{name}/scale",
-        "POST /v1/environments/{name}/undeploy",
-        "POST /v1/pipelines",
-        "POST /v1/pipelines/{name}/artifacts",
-        "POST /v1/pipelines/{name}/edit",
-        "POST /v1/pipelines/{name}/flags/{flag}",
-        "POST /v1/pipelines/{name}/trigger",
-        "POST /v1/reconfigurations",
-        "POST /v1/repositories",
-        "POST /v1/repositories/{name}/protect",
-        "POST /v1/restarts",
-        "POST /v1/rollbacks",
-        "POST /v1/rollouts",
-        "POST /v1/rollouts/{id}/abort",
-        "POST /v1/rollouts/{id}/approve",
-        "POST /v1/rollouts/{id}/pause",
-        "POST /v1/rollouts/{id}/promote",
-        "POST /v1/rollouts/{id}/resume",
-        "POST /v1/rotations",
-        "POST /v1/tasks",
-        "POST /v1/tasks/{id}/cancel",
-        "POST /v1/tasks/{id}/input",
-        "POST /v1/tasks/{id}/resolve",
-    ];
 
     let agent = [
         "GET /v1/agents/secrets/{environment}/{release}",
@@ -193,7 +154,6 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
         "POST /v1/targets/{name}/drain",
     ];
 
-    assert_eq!(reached(Role::Developer), developer);
     assert_eq!(reached(Role::Agent), agent);
     assert_eq!(
         reached(Role::Gateway),
@@ -267,4 +227,17 @@ async fn token_is_accepted_as_password_only_for_git() {
         StatusCode::UNAUTHORIZED,
         "browsers must not be made to remember the token"
     );
+}
+
+/// The guard leaves a body without a pipeline to the handler, which must refuse it.
+#[test]
+fn body_that_names_the_resource_requires_its_pipeline() {
+    let document = openapi();
+    for rule in rules() {
+        let Needs::Permission { on: On::Body, .. } = rule.needs else { continue };
+        let body = &document["paths"][&rule.path]["post"]["requestBody"]["content"];
+        let reference = body["application/json"]["schema"]["$ref"].as_str().unwrap();
+        let required = document.pointer(&reference[1..]).unwrap()["required"].as_array().unwrap();
+        assert!(required.iter().any(|field| field == "pipeline"), "{}", rule.path);
+    }
 }

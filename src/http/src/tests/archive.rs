@@ -423,3 +423,24 @@ async fn newest_events_go_on_into_the_archive_without_a_gap_or_a_repeat() {
         assert_eq!(events(&format!("order=newest&{filter}")).await, oldest_first, "{filter}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive_of_a_removed_pipeline_stays_hidden_from_other_teams() {
+    let server = Server::start().await;
+    let shop = canceled(&server, "shop", 3).await;
+    let hush = canceled(&server, "hush", 3).await;
+    server.done("/v1/teams", json!({ "name": "payments" })).await;
+    server.done("/v1/teams/payments/transfer", json!({ "pipeline": "hush" })).await;
+    archive(&server, &[shop[0], hush[0], hush[1]]).await;
+    server.apply(PipelineAction::Remove { name: "hush".parse().unwrap() }).await;
+    seal_events(&server).await;
+
+    assert_eq!(listed(&server, "/v1/builds?state=ended").await, ["b3", "b2", "b1"]);
+    assert_eq!(listed(&server, "/v1/builds?pipeline=hush").await, Vec::<String>::new());
+    for path in ["/v1/builds/b4", "/v1/why/b4", "/v1/events?limit=500", "/v1/events?order=newest"] {
+        let (_, for_admin) = answer(server.request(Method::GET, path, Role::Admin)).await;
+        let (_, for_other) = server.get(path).await;
+        assert!(for_admin.to_string().contains("hush"), "{path}: {for_admin}");
+        assert!(!for_other.to_string().contains("hush"), "{path}: {for_other}");
+    }
+}

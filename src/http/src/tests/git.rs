@@ -58,7 +58,7 @@ async fn pushed_commit_is_in_state_and_can_be_cloned_and_built() {
 
     let (pushed, said) = git(&work, &["push", "-q", &url(Role::Viewer), "HEAD:main"]).await;
     assert!(!pushed, "a viewer may not push");
-    assert!(said.contains("a push needs the role developer"), "{said}");
+    assert!(said.contains("to push, you need the role developer"), "{said}");
     let said = ok(&work, &["push", &url(Role::Developer), "HEAD:main"]).await;
     assert!(said.contains("no pipeline builds this repository yet"), "{said}");
     let (_, shown) = server.get("/v1/repositories/shop").await;

@@ -148,7 +148,7 @@ async fn place_of_a_session_and_of_a_download_is_free_when_they_end() {
         };
         first = tokio::time::timeout(SOON, free).await.unwrap();
         let free = async {
-            while server.request(Method::GET, &path, Role::Viewer).send().await.unwrap().status()
+            while server.request(Method::GET, &path, Role::Admin).send().await.unwrap().status()
                 != StatusCode::OK
             {
                 tokio::task::yield_now().await;

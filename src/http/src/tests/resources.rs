@@ -341,7 +341,9 @@ async fn blob_is_stored_within_size_bounds() {
         |bytes: Vec<u8>| answer(server.request(Method::POST, "/v1/blobs", Role::Agent).body(bytes));
     let (status, blob) = put(b"panic: no database".to_vec()).await;
     assert_eq!(status, StatusCode::CREATED);
-    let (_, text) = server.get(&format!("/v1/blobs/{}", blob["digest"].as_str().unwrap())).await;
+    let path = format!("/v1/blobs/{}", blob["digest"].as_str().unwrap());
+    assert_eq!(server.get(&path).await.0, StatusCode::NOT_FOUND, "a digest gives no access");
+    let (_, text) = answer(server.request(Method::GET, &path, Role::Admin)).await;
     assert_eq!(text, "panic: no database");
     let (status, body) = put(vec![0; (64 << 10) + 1]).await;
     assert_problem(status, &body, "too_large");
