@@ -67,6 +67,12 @@ impl Ending {
         }
     }
 
+    /// Whether the ending is unusual, and does not just say that a route was removed or has moved.
+    pub(crate) fn is_refusal(self) -> bool {
+        let is_gone = matches!(self, Self::Status(300..400 | 404 | 405 | 410) | Self::Grpc(5));
+        self.class() == Class::Unusual && !is_gone
+    }
+
     /// Whether the release evidently has the route. A form that succeeds often ends in a redirect.
     pub(crate) fn is_success(self) -> bool {
         matches!(self, Self::Status(..400) | Self::Grpc(0) | Self::Empty)

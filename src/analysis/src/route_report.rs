@@ -24,6 +24,9 @@ const MARKS_MAX: usize = 128;
 /// Number of users on each side whose latencies on a route are sampled.
 const SAMPLE_MAX: usize = 32;
 
+/// The most refused users that are counted on a route.
+pub(crate) const REFUSED_USERS_MAX: usize = 16;
+
 const ENDINGS_MAX: usize = 32;
 const REQUEST_IDS_MAX: usize = 3;
 const REQUEST_ID_BYTES_MAX: usize = 128;
@@ -95,6 +98,24 @@ impl From<Vec<String>> for RequestIds {
     }
 }
 
+/// The exchanges of a route that ended in a [refusal](Ending::is_refusal).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refusals {
+    pub(crate) new: Examples,
+    /// Some of the users whom the new release refused, and how often.
+    pub(crate) users: Bounded<User, u64, REFUSED_USERS_MAX>,
+    /// The number of the control's refusals.
+    pub(crate) old: u64,
+}
+
+impl Refusals {
+    fn merge(&mut self, other: &Self) {
+        self.new.merge(&other.new);
+        self.users.merge(&other.users);
+        self.old.merge(other.old);
+    }
+}
+
 /// The requests for one route. Latencies leave out errors and refusals, which are often quick.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -103,6 +124,7 @@ pub struct RouteReport {
     /// The control's requests. Empty if there is no control.
     pub old: Totals,
     pub failures: Examples,
+    pub(crate) refusals: Refusals,
     /// The users of both sides who had a failure on this route in this round.
     pub(crate) marks: Bounded<User, Failures, MARKS_MAX>,
     pub(crate) new_users: Bounded<User, Typical, SAMPLE_MAX>,
@@ -116,6 +138,7 @@ impl RouteReport {
         self.new.add(&other.new);
         self.old.add(&other.old);
         self.failures.merge(&other.failures);
+        self.refusals.merge(&other.refusals);
         self.marks.merge(&other.marks);
         self.new_users.merge(&other.new_users);
         self.control_users.merge(&other.control_users);

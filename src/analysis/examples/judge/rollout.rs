@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 
 use swell_analysis::{
-    Arm, Finding, Limits, Recorder, Rules, Shares, Totals, Weight, judge,
+    Arm, Class, Context, Familiarity, Finding, Judgment, Limits, Profile, Recent, Recorder, Rules,
+    Severity, Shares, Weight, examine, judge,
     kayenta::{self, Comparison, Direction},
 };
 
-use crate::traffic::{Request, Scenario, Traffic};
+use crate::{
+    scenarios::Scenario,
+    traffic::{BASELINE_SECONDS, Request, Traffic},
+};
 
 /// The rules, in the order of [`run`]'s result.
 pub const RULES: [&str; 3] = ["judge", "plain rule each minute", "Kayenta's rule each minute"];
@@ -18,7 +22,6 @@ const STEPS: [(u32, u32); 3] = [(50_000, 500_000), (250_000, 500_000), (500_000,
 const BAKE_SECONDS: u64 = 300;
 const OVERTIME_SECONDS: u64 = 60;
 const WARM_UP_SECONDS: u64 = 10;
-const BASELINE_SECONDS: u64 = 60;
 
 /// The time that one point in Kayenta's series covers.
 const POINT_SECONDS: u64 = 10;
@@ -36,6 +39,7 @@ pub struct Ending {
     pub stop: Option<Stop>,
     pub seconds: u64,
     pub harmed_users: usize,
+    pub harmed_requests: usize,
 }
 
 /// The error rate and the mean latency of one arm, as a monitoring system would keep them.
@@ -51,8 +55,8 @@ impl Series {
         self.points.resize(point + 1, [0.0; 3]);
         let values = [
             1.0,
-            f64::from(u8::from(request.outcome.failed)),
-            request.outcome.latency_us.unwrap_or(0) as f64,
+            f64::from(u8::from(request.seen.ending.class() == Class::Failed)),
+            request.seen.latency_us.unwrap_or(0) as f64,
         ];
         self.points[point].iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
     }
@@ -67,19 +71,57 @@ impl Series {
     }
 }
 
-/// Plays a rollout until each rule has stopped it, or to its end.
-pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
+/// What a gateway and the leader keep from bake to bake.
+#[derive(Default)]
+struct Memory {
+    profile: Profile,
+    recent: Recent,
+    context: Context,
+}
+
+impl Memory {
+    fn note(&mut self, request: &Request, arm: Arm) -> Familiarity {
+        if arm == Arm::New {
+            return self.profile.familiarity(&request.seen);
+        }
+        let familiarity = self.profile.learn(&request.seen, request.at_ms / 1000);
+        self.recent.record(request.at_ms / 1000, &request.seen, &familiarity);
+        familiarity
+    }
+
+    fn count_asset(&mut self, request: &Request, arm: Arm) {
+        let Context { new_assets, old_assets, missing_assets, .. } = &mut self.context;
+        let is_missing = request.seen.ending == swell_analysis::Ending::Status(404);
+        let count = if arm == Arm::New { new_assets } else { old_assets };
+        count.requests += 1;
+        count.affected += u64::from(is_missing);
+        *missing_assets += u64::from(is_missing);
+    }
+}
+
+/// What a rollout does with a judgment in this second of its bake.
+fn stop_for(judgment: &Judgment, second: u64) -> Option<Stop> {
+    match judgment.details.severity()? {
+        Severity::RollBack => Some(Stop::RolledBack),
+        Severity::Pause => Some(Stop::Paused),
+        Severity::PauseAtEnd if second == BAKE_SECONDS + OVERTIME_SECONDS => Some(Stop::Paused),
+        Severity::PauseAtEnd | Severity::Warn => None,
+    }
+}
+
+/// Plays a rollout until the first `rules` of [`RULES`] have all stopped it, or to its end.
+pub fn run(scenario: &Scenario, seed: u64, rules: usize) -> [Ending; 3] {
     let mut traffic = Traffic::new(scenario, seed);
-    let mut baseline = Totals::default();
+    let mut memory = Memory::default();
     for second in 0..BASELINE_SECONDS {
-        traffic
-            .second(second, Shares::default())
-            .iter()
-            .for_each(|request| baseline.record(request.outcome));
+        for request in traffic.second(second, Shares::default()) {
+            memory.note(&request, Arm::Rest);
+        }
     }
 
     let mut endings = [Ending::default(); 3];
     let mut harmed = BTreeSet::new();
+    let mut harmed_requests = 0;
     let mut now = BASELINE_SECONDS;
     let mut round = 0;
     for (weight, paired) in STEPS {
@@ -89,7 +131,7 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
             shares,
             limits,
             WARM_UP_SECONDS * 1000,
-            std::mem::take(&mut baseline),
+            memory.recent.totals(now, BAKE_SECONDS),
             now * 1000,
         );
 
@@ -98,35 +140,29 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
         round += 1;
         for second in 1..=BAKE_SECONDS + OVERTIME_SECONDS {
             for request in traffic.second(now, shares) {
-                recorder.record(request.user, request.outcome, request.at_ms);
-                harmed.extend(request.is_harmed.then_some(request.user));
                 let arm = shares.arm(request.user);
+                let familiarity = memory.note(&request, arm);
+                recorder.observe(request.user, &request.seen, &familiarity, request.at_ms);
+                harmed.extend(request.is_harmed.then_some(request.user));
+                harmed_requests += usize::from(request.is_harmed);
                 match arm {
                     Arm::New => new.record(second - 1, &request),
                     Arm::Paired => control.record(second - 1, &request),
                     Arm::Rest => {}
                 }
-                if arm != Arm::New && second > BAKE_SECONDS - BASELINE_SECONDS {
-                    baseline.record(request.outcome);
+                if request.is_asset {
+                    memory.count_asset(&request, arm);
                 }
             }
 
             now += 1;
             let report = recorder.report();
-            let finding = |sequential| {
-                judge(&report, &Rules { shares, limits, round, groups: 1, sequential }).finding
-            };
-            let judged = if endings[0].stop.is_none() { finding(true) } else { Finding::Fine };
-            let is_minute = second % 60 == 0 && second <= BAKE_SECONDS;
+            let plain = Rules { shares, limits, round, groups: 1, sequential: false };
+            let judgment = examine(&report, &Rules { sequential: true, ..plain }, &memory.context);
+            let is_minute = rules > 1 && second % 60 == 0 && second <= BAKE_SECONDS;
             let stops = [
-                match judged {
-                    Finding::Worse(_) => Some(Stop::RolledBack),
-                    Finding::Suspect(_) if second == BAKE_SECONDS + OVERTIME_SECONDS => {
-                        Some(Stop::Paused)
-                    }
-                    _ => None,
-                },
-                (is_minute && matches!(finding(false), Finding::Suspect(_)))
+                stop_for(&judgment, second),
+                (is_minute && matches!(judge(&report, &plain).finding, Finding::Suspect(_)))
                     .then_some(Stop::RolledBack),
                 (is_minute && new.is_worse_than(&control)).then_some(Stop::RolledBack),
             ];
@@ -134,14 +170,21 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
             for (ending, stop) in
                 endings.iter_mut().zip(stops).filter(|(ending, _)| ending.stop.is_none())
             {
-                *ending =
-                    Ending { stop, seconds: now - BASELINE_SECONDS, harmed_users: harmed.len() };
+                *ending = Ending {
+                    stop,
+                    seconds: now - BASELINE_SECONDS,
+                    harmed_users: harmed.len(),
+                    harmed_requests,
+                };
             }
 
-            if endings.iter().all(|ending| ending.stop.is_some()) {
+            if endings[..rules].iter().all(|ending| ending.stop.is_some()) {
                 return endings;
             }
-            if second >= BAKE_SECONDS && !matches!(judged, Finding::Suspect(_) | Finding::Leaning) {
+            let is_in_doubt = endings[0].stop.is_none()
+                && matches!(judgment.assessment.finding, Finding::Suspect(_) | Finding::Leaning);
+            if second >= BAKE_SECONDS + if is_in_doubt { OVERTIME_SECONDS } else { 0 } {
+                memory.context.carried = judgment.carried;
                 break;
             }
             if report.is_full() {

@@ -2,93 +2,17 @@
 //! judge.
 
 use fastrand::Rng;
-use swell_analysis::{Arm, Outcome, Shares, User, Weight};
+use swell_analysis::{Arm, Ending, Observation, Route, Shares, Source, User, Weight};
 
-const REQUESTS_PER_SECOND: f64 = 100.0;
-const ERROR_RATE: f64 = 0.01;
+use crate::scenarios::{ASSET, Change, ERROR_RATE, Noise, PATHS, Scenario};
+
+/// The time for which the old release runs alone.
+pub const BASELINE_SECONDS: u64 = 60;
+
 const LATENCY_MS: f64 = 50.0;
 
-/// A disturbance that can mislead a judge, although both releases are equally good.
-#[derive(Clone, Copy, PartialEq)]
-enum Noise {
-    None,
-    Drift,
-    UnequalHosts,
-    Stalls,
-    UsersWhoAlwaysFail,
-}
-
-/// How the new release is worse.
-#[derive(Clone, Copy)]
-enum Defect {
-    None,
-    /// This additional share of the requests fails.
-    Errors(f64),
-    /// The first value is the share of requests that are slowed down, and the second is the factor.
-    Slow(f64, f64),
-}
-
-/// A kind of rollout that is tried with many seeds.
-pub struct Scenario {
-    pub name: &'static str,
-    /// Empty if the name needs no explanation.
-    pub description: &'static str,
-    users: usize,
-    noise: Noise,
-    defect: Defect,
-}
-
-const fn good(name: &'static str, noise: Noise, description: &'static str) -> Scenario {
-    Scenario { name, description, users: 20_000, noise, defect: Defect::None }
-}
-
-const fn bad(name: &'static str, defect: Defect, description: &'static str) -> Scenario {
-    Scenario { defect, ..good(name, Noise::None, description) }
-}
-
-/// Releases that should pass.
-pub const GOOD: [Scenario; 5] = [
-    good("no difference", Noise::None, ""),
-    good(
-        "drifting load",
-        Noise::Drift,
-        "traffic, errors and latency rise and fall every seven minutes, errors by a factor of 7.",
-    ),
-    good(
-        "unequal hosts",
-        Noise::UnequalHosts,
-        "the target that changes first is 1.6 times as slow and has three times the errors.",
-    ),
-    good(
-        "stalls of one instance",
-        Noise::Stalls,
-        "each instance freezes for one to three seconds about every three minutes, and fails a third of the waiting requests.",
-    ),
-    good(
-        "users who always fail",
-        Noise::UsersWhoAlwaysFail,
-        "every request of 1 % of the users fails, in both releases.",
-    ),
-];
-
-/// Releases that should be stopped.
-pub const BAD: [Scenario; 6] = [
-    bad("2 × errors", Defect::Errors(ERROR_RATE), ""),
-    bad("10 × errors", Defect::Errors(9.0 * ERROR_RATE), ""),
-    bad("half fail", Defect::Errors(0.5), ""),
-    bad("3 × latency", Defect::Slow(1.0, 3.0), "the time includes a warm-up of ten seconds."),
-    bad("slow tail", Defect::Slow(0.05, 20.0), "5 % of the requests take 20 times as long."),
-    Scenario {
-        users: 50,
-        ..bad(
-            "10 × errors, 50 users",
-            Defect::Errors(9.0 * ERROR_RATE),
-            "the same traffic comes from only 50 users.",
-        )
-    },
-];
-
 struct Person {
+    source: Source,
     user: User,
     /// Some users ask for more expensive pages than others.
     latency_factor: f64,
@@ -98,7 +22,8 @@ struct Person {
 /// One request as the gateway saw it.
 pub struct Request {
     pub user: User,
-    pub outcome: Outcome,
+    pub seen: Observation<'static>,
+    pub is_asset: bool,
     pub at_ms: u64,
     /// Whether the release's defect made it fail or slow.
     pub is_harmed: bool,
@@ -109,6 +34,8 @@ pub struct Traffic<'a> {
     scenario: &'a Scenario,
     random: Rng,
     people: Vec<Person>,
+    /// One entry for each percent of the requests.
+    paths: Vec<(&'static str, Route)>,
     phase: f64,
     /// End of the current stall, for the old and the new instance of each target.
     stalled_until_ms: [[u64; 2]; 2],
@@ -126,12 +53,17 @@ impl<'a> Traffic<'a> {
     pub fn new(scenario: &'a Scenario, seed: u64) -> Self {
         let mut random = Rng::with_seed(User::of(&[0; 16], &seed.to_le_bytes()).0);
         let person = |_| Person {
+            source: Source(if scenario.has_addresses { random.u8(..) } else { 0 }),
             user: User(random.u64(..)),
             latency_factor: libm::exp(0.3 * bell(&mut random)),
             always_fails: scenario.noise == Noise::UsersWhoAlwaysFail && random.f64() < 0.01,
         };
         let people = (0..scenario.users).map(person).collect();
-        Self { scenario, phase: random.f64(), random, people, stalled_until_ms: [[0; 2]; 2] }
+        let mut paths = Vec::new();
+        for (path, percent) in PATHS {
+            paths.extend((0..percent).map(|_| (path, Route::of("GET", path))));
+        }
+        Self { scenario, paths, phase: random.f64(), random, people, stalled_until_ms: [[0; 2]; 2] }
     }
 
     /// The requests of one second.
@@ -143,12 +75,32 @@ impl<'a> Traffic<'a> {
                 *until_ms = second * 1000 + self.random.u64(1000..=3000);
             }
         }
-        let count = (REQUESTS_PER_SECOND * (1.0 + load / 2.0)) as u64;
-        let error_rate = ERROR_RATE * libm::exp(load);
+
+        let count = (self.scenario.per_second * (1.0 + load / 2.0) + self.random.f64()) as u64;
+        let outage = BASELINE_SECONDS + (self.phase * 720.0) as u64;
+        let is_down =
+            self.scenario.noise == Noise::Outage && (outage..outage + 180).contains(&second);
+        let error_rate = if is_down { 0.5 } else { ERROR_RATE * libm::exp(load) };
         let latency_ms = LATENCY_MS * libm::exp(load / 2.0);
-        (0..count)
-            .map(|n| self.request(second * 1000 + n * 1000 / count, shares, error_rate, latency_ms))
-            .collect()
+
+        let mut requests = Vec::new();
+        for n in 0..count {
+            let at_ms = second * 1000 + n * 1000 / count;
+            requests.push(self.request(at_ms, shares, error_rate, latency_ms));
+            if self.scenario.noise == Noise::Scanner {
+                requests.push(self.scan(at_ms));
+            }
+        }
+        requests
+    }
+
+    fn scan(&mut self, at_ms: u64) -> Request {
+        let ending = Ending::Status(if self.random.bool() { 404 } else { 500 });
+        let seen = Observation {
+            shape: Route::of("GET", "/wp-admin"),
+            ..Observation::of(ending, Some(1000))
+        };
+        Request { user: User(self.random.u64(..)), seen, is_asset: false, at_ms, is_harmed: false }
     }
 
     fn request(
@@ -174,26 +126,49 @@ impl<'a> Traffic<'a> {
             latency_ms *= 1.6;
         }
 
+        if self.scenario.noise == Noise::ColdCache && arm == Arm::New {
+            let age_ms = at_ms - BASELINE_SECONDS * 1000;
+            latency_ms *= 1.0 + 9.0 * libm::exp(age_ms as f64 / -7000.0);
+        }
+
         latency_ms *= person.latency_factor * libm::exp(0.4 * bell(random));
         let mut failed = person.always_fails || random.f64() < error_rate;
         let stalled_ms =
             self.stalled_until_ms[target][usize::from(arm == Arm::New)].saturating_sub(at_ms);
         failed |= stalled_ms > 0 && random.u32(..3) == 0;
 
-        let is_harmed = match self.scenario.defect {
-            Defect::Errors(share) if arm == Arm::New && !failed && random.f64() < share => {
-                failed = true;
+        let (path, shape) = self.paths[random.usize(..self.paths.len())];
+        let mut ending = if failed { Ending::Status(500) } else { usual_ending(path, random) };
+        let is_changed = arm == Arm::New && self.scenario.path.is_none_or(|only| only == path);
+        let is_harmed = match self.scenario.change {
+            Change::Ends(share, changed) if is_changed && !failed && random.f64() < share => {
+                ending = changed;
                 true
             }
-            Defect::Slow(share, factor) if arm == Arm::New && random.f64() < share => {
+            Change::Slow(share, factor) if is_changed && random.f64() < share => {
                 latency_ms *= factor;
                 true
             }
             _ => false,
         };
 
-        let outcome =
-            Outcome { failed, latency_us: Some((latency_ms * 1000.0) as u64 + stalled_ms * 1000) };
-        Request { user: person.user, outcome, at_ms, is_harmed }
+        let latency_us = Some((latency_ms * 1000.0) as u64 + stalled_ms * 1000);
+        let seen = Observation {
+            shape,
+            source: person.source,
+            is_identified: true,
+            ..Observation::of(ending, latency_us)
+        };
+        Request { user: person.user, seen, is_asset: path == ASSET && !failed, at_ms, is_harmed }
     }
+}
+
+/// A working service gives some unusual answers too.
+fn usual_ending(path: &str, random: &mut Rng) -> Ending {
+    Ending::Status(match path {
+        "/login" if random.f64() < 0.2 => 401,
+        "/login" => 302,
+        "/items/7" if random.f64() < 0.1 => 404,
+        _ => 200,
+    })
 }

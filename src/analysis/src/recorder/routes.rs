@@ -139,6 +139,13 @@ impl RouteRecorder {
             report.marks.add(sample.user, sample.mark());
         }
 
+        if seen.ending.is_refusal() && side == Side::New {
+            report.refusals.new.record(seen.ending, seen.request_id);
+            report.refusals.users.add(sample.sampled_user(), 1);
+        } else if seen.ending.is_refusal() {
+            report.refusals.old += 1;
+        }
+
         match side {
             Side::New if is_failed => report.failures.record(seen.ending, seen.request_id),
             Side::Control if seen.latency_us.is_some() => self.estimate_threshold(limits),

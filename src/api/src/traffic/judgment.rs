@@ -499,7 +499,7 @@ pub fn event_sentence(event: &Event) -> Option<String> {
         }
         (_, "more-errors") => {
             format!(
-                "the new release failed {failed}{route}, and did worse than the old release{examples}"
+                "the new release failed {failed}{route}, a larger share than the old release{examples}"
             )
         }
         (_, "slower") => {

@@ -285,7 +285,7 @@ pub async fn measured(
         return Ok(None);
     };
     let traffic = app.sessions.trial_traffic(key).await;
-    let verdicts = checks::verdicts_of(&app.node.view(), rollout.id)?;
+    let verdicts = app.read_here(|view| Ok(checks::verdicts_of(view, rollout.id)?))?;
     Ok(checks::assess(&verdicts, rollout, split, &traffic).into_iter().next())
 }
 
