@@ -44,6 +44,7 @@ mod network;
 mod notifications;
 mod once;
 mod outage;
+mod ownership;
 mod phase_kills;
 mod placement;
 mod planted_bugs;

@@ -9,6 +9,7 @@ mod commands;
 mod errors;
 mod events;
 mod metrics;
+mod permissions;
 mod settings;
 mod swell_toml;
 mod text;
@@ -60,6 +61,11 @@ fn page_of_settings_is_current() {
 #[test]
 fn page_of_metrics_is_current() {
     check("metrics.md", &metrics::page());
+}
+
+#[test]
+fn page_of_permissions_is_current() {
+    check("permissions.md", &permissions::page());
 }
 
 #[test]

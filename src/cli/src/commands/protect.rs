@@ -161,7 +161,7 @@ pub(super) fn lines(
             ),
             (
                 "operators",
-                ["admins".to_owned()]
+                ["admins, each team's operators".to_owned()]
                     .into_iter()
                     .chain(protection.operators.iter().cloned())
                     .collect::<Vec<_>>()

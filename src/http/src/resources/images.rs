@@ -28,9 +28,9 @@ use swell_records::{
     secret::Purpose,
     tables::{Key, key},
 };
-use swell_rules::build::assignment::assigned_build;
 use swell_rules::{
     access::{Permission, Resource, Rights, team_of_image_name},
+    build::assignment::assigned_build,
     ownership,
 };
 use swell_values::{
@@ -175,10 +175,13 @@ async fn record(
     image: Image,
 ) -> Result<Json<ImageView>, Problem> {
     let digest = image.digest;
+    let principal = caller.0.clone();
     app.propose(caller, guards.and(digest), ImageAction::Import { name, image: Box::new(image) })
         .await?;
-    let stored = app.read_here(|view| Ok(find_stored(view, &digest.hex())?))?;
-    Ok(Json(stored.ok_or_else(|| not_found(digest))?.into()))
+    app.read_here(|view| {
+        let stored = find_stored(view, &digest.hex())?.ok_or_else(|| not_found(digest))?;
+        Ok(Json(Rights::load(view, &principal)?.with_visible_names(view, stored)?.into()))
+    })
 }
 
 /// Given a name, removes that name, and removes the image too if it has no other name. Given a

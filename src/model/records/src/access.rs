@@ -139,6 +139,9 @@ impl fmt::Display for Forbidden {
                 "only an administrator may manage an image whose name does not begin with `TEAM/`",
             ),
             (Lack::Administrator, _) => f.write_str("only an administrator may do this"),
+            (Lack::Person, _) if self.permission == Permission::Administer => {
+                f.write_str("a machine may change only its own target")
+            }
             (Lack::Person, _) => write!(f, "only a person may {what}"),
             (Lack::Machine, _) => f.write_str("only a machine of the cluster may do this"),
         }

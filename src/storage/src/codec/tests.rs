@@ -51,6 +51,7 @@ use swell_records::{
     server::{ServerAction, Servers},
     tables::{ReadTables, Record, Scan, Table, Tables},
     task::{OpenTask, TaskAction, TaskHistory, TaskRun},
+    team,
     token::{Grant, Token, TokenAction, TokenByExpiry, TokenByName},
     trigger::{Forge, Trigger, TriggerByRepository, status::PendingStatus},
 };
@@ -175,6 +176,11 @@ macro_rules! of_table {
             Table::OpenTasks => $function::<OpenTask>($argument),
             Table::TaskHistories => $function::<TaskHistory>($argument),
             Table::Flags => $function::<FlagSet>($argument),
+            Table::Teams => $function::<team::Team>($argument),
+            Table::Ownerships => $function::<team::Ownership>($argument),
+            Table::Grants => $function::<team::Grant>($argument),
+            Table::GrantsByScope => $function::<team::GrantByScope>($argument),
+            Table::ServiceAccounts => $function::<team::ServiceAccount>($argument),
         }
     };
 }
@@ -434,6 +440,10 @@ fn print_golden() {
     let frontend =
         Frontend { http: "0.0.0.0:80".parse().ok(), https: None, hosts: Default::default() };
     world.put(&GatewayFrontend { gateway: "edge".into(), serves: ServedServices::All, frontend });
+
+    world.put(&team::Team::new(name("pay")));
+    let role = Some(team::TeamRole::Developer);
+    world.ok(team::TeamAction::CreateServiceAccount { id: name("default/ci"), role });
 
     let plain = world.clone();
     optional_fields::fill(&mut world);

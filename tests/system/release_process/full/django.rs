@@ -171,8 +171,8 @@ fn assert_no_way_around(client: &Client, repo: &Repo, waiting: &str) {
         );
     };
     refused(&format!("approve {waiting}"), "ask another person");
-    refused(&format!("promote {waiting} --force --why=now"), "ask another person");
-    refused("rollback shop -e production --to shop@2", "never ran shop@2");
+    refused(&format!("promote {waiting} --force --why=now"), "its operators");
+    refused("rollback shop -e production --to shop@2", "its operators");
     refused("run shop -e production -- id", "only administrators and its operators");
     refused("flag set shop new -e production --on", "only administrators and its operators");
 

@@ -38,6 +38,7 @@ pub fn check<T: ReadTables>(
     match action {
         Action::Cluster(_)
         | Action::Server(_)
+        | Action::Person(_)
         | Action::Archive(_)
         | Action::Artifact(_)
         | Action::Certificate(_) => proposer.administers(),

@@ -8,13 +8,14 @@ use swell_records::{
         scheduling::SchedulingEdit,
     },
     repository::RepositoryAction,
-    secret::SecretAction,
+    secret::{Content, SecretAction},
     tables::{ReadTables, key},
     team::{Owned, Team, TeamRejection},
     trigger::{Trigger, TriggerAction},
 };
 use swell_values::{
-    ids::{PipelineName, RepositoryName},
+    ids::{EnvironmentName, PipelineName, RepositoryName},
+    secret::SecretId,
     subject::Subject,
 };
 
@@ -169,10 +170,30 @@ impl<T: ReadTables> Proposer<'_, T> {
     pub(super) fn secret(&self, action: &SecretAction) -> Checked {
         match action {
             SecretAction::RecordRead { user: Some(_), .. } => self.reports(),
-            SecretAction::RecordRead { user: None, .. }
-            | SecretAction::Set { .. }
-            | SecretAction::Revoke { .. }
-            | SecretAction::Remove { .. } => self.administers(),
+            SecretAction::RecordRead { user: None, .. } => self.administers(),
+            SecretAction::Set { id, environment, version, .. } => {
+                self.may_manage_secret(id, environment.as_ref())?;
+
+                // Servers read a reference with the site's token, which reaches every team's paths.
+                let content = version.as_ref().map(|version| &version.content);
+                if matches!(content, None | Some(Content::Sealed(_))) {
+                    Ok(())
+                } else {
+                    self.administers()
+                }
+            }
+            SecretAction::Remove { id, environment, .. } => {
+                self.may_manage_secret(id, environment.as_ref())
+            }
+            SecretAction::Revoke { id, .. } => self.may_manage_secret(id, None),
+        }
+    }
+
+    fn may_manage_secret(&self, id: &SecretId, environment: Option<&EnvironmentName>) -> Checked {
+        let Some(pipeline) = &id.pipeline else { return self.administers() };
+        match environment {
+            Some(environment) => self.may_in(Permission::ManageSecrets, environment, pipeline),
+            None => self.may_on(Permission::ManageSecrets, pipeline),
         }
     }
 

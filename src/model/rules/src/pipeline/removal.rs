@@ -63,9 +63,6 @@ pub(super) fn rename<T: Tables>(
     let pipeline = changeable(context, name)?;
     let shift = take_name(context.tables, to)?.saturating_sub(pipeline.first_release);
     ownership::rename(context.tables, &Owned::Pipeline(name.clone()), Owned::Pipeline(to.clone()))?;
-    // A secret may have been shared with the new name before any pipeline had it.
-    crate::secret::lifecycle::check_new_source(context, to)?;
-
     let successor = Successor { name: to.clone(), shift };
     let first_release = pipeline.first_release + shift;
     let next_release = pipeline.next_release + shift;

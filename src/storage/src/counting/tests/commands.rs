@@ -5,6 +5,7 @@ use swell_rules::identity::testing;
 
 use super::*;
 use swell_records::domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site};
+use swell_records::team::{TeamAction, TeamRole};
 
 pub(super) const COMMANDS: &[(&str, Prepare)] = &[
     ("record of new errors", |world, file| {
@@ -126,6 +127,10 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
     ("presence without one target", |world, _| {
         let count = world.index_of_targets();
         world.presence(1, &(1..count).collect()).into()
+    }),
+    ("service account with a grant", |_, _| {
+        TeamAction::CreateServiceAccount { id: name("default/ci"), role: Some(TeamRole::Developer) }
+            .into()
     }),
     ("token create", |_, _| {
         let grant = Box::new(Grant::new(Role::Viewer, "ada"));

@@ -1,0 +1,161 @@
+//! What a team's owner does without an administrator, and what a developer cannot do in production.
+
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::TcpStream,
+};
+
+use crate::{
+    harness::{Client, Dev, Repo, example, git, require_root, text},
+    release_process::assert_reaches,
+};
+
+/// A web server whose page is the secret that it got.
+const APP: &str = r#"
+package.run = 'echo 1 > $OUT/version'
+deploy.staging = { auto = ['main'], waves = ['100%'], bake = '1s' }
+deploy.production = { auto = ['main'] }
+
+[service.web]
+command = ['sh', '-c', 'cd /tmp; printenv KEY > index.html; exec python3 -m http.server $PORT']
+ports.http = 'auto'
+env.PORT = '${port.http}'
+secrets.KEY = 'key'
+health = { port = 'http', http = '/', interval = '500ms', min_healthy = '1s' }
+stop.drain = '0s'
+"#;
+
+/// The holder of a token.
+struct User<'c> {
+    client: &'c Client,
+    token: String,
+}
+
+impl<'c> User<'c> {
+    fn new(client: &'c Client, name: &str, role: &str) -> Self {
+        Self { client, token: client.create_token(&[name, "--role", role]) }
+    }
+
+    /// Runs `swell`, and returns its output or its error.
+    fn tries(&self, line: &str) -> Result<String, String> {
+        let mut command = self.client.command();
+        let output =
+            command.env("SWELL_TOKEN", &self.token).args(line.split(' ')).output().unwrap();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    #[track_caller]
+    fn runs(&self, line: &str) -> String {
+        self.tries(line).unwrap()
+    }
+
+    #[track_caller]
+    fn is_refused(&self, line: &str, code: &str) {
+        let said = self.tries(line).expect_err(line);
+        assert!(said.contains(&format!("error[{code}]")), "{line}: {said}");
+    }
+
+    fn pushes(&self, repo: &Repo) -> bool {
+        let url = format!("http://git:{}@{}/git/till", self.token, self.client.api);
+        git(&repo.path, &["push", &url, "main"]).status.success()
+    }
+}
+
+fn page(client: &Client, host: &str) -> String {
+    let mut stream = TcpStream::connect(client.gateway).unwrap();
+    write!(stream, "GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[test]
+fn owner_ships_a_new_application_with_a_secret_and_a_domain_without_an_administrator() {
+    require_root();
+    let dev = Dev::start(1);
+    let admin = User::new(&dev, "root", "admin");
+    admin.runs("env create staging");
+    admin.runs("env create production");
+    admin.runs("team create pay --owner paula --env staging --domain pay.test");
+    let paula = User::new(&dev, "paula", "member");
+    let outsider = User::new(&dev, "eve", "developer");
+
+    paula.runs("repo create till");
+    paula.runs("pipeline create till --repo till");
+    fs::write(dev.folder.path().join("key"), "open-sesame").unwrap();
+    paula.runs("secret set key --pipeline till --services --file key");
+    let repo = Repo::of(dev.folder.path(), "till", &example("hello"));
+    repo.write("swell.toml", APP).commit("Serve the key");
+    assert!(!outsider.pushes(&repo));
+    assert!(paula.pushes(&repo));
+
+    assert_reaches(&dev, "r1", "deployed");
+    paula.runs("domain add till.pay.test till/staging/web");
+    dev.wait_until("the domain serves", |dev| page(dev, "till.pay.test").contains("open-sesame"));
+    paula.is_refused("deploy till --env production", "team_not_allowed");
+    paula.is_refused("domain add bank.test till/staging/web", "team_not_allowed");
+    outsider.is_refused("pipeline create copy --repo till", "not_found");
+    outsider.is_refused("secret set key --pipeline till --services --file key", "not_found");
+
+    paula.runs("service-account create pay/ci --role developer");
+    let token = paula.runs("token create pay/ci --role service").trim().to_owned();
+    let program = User { client: &dev, token };
+    program.runs("hold set till --env staging --why audit");
+    program.is_refused("approve r1", "forbidden");
+    paula.runs("token revoke pay/ci");
+    program.is_refused("status till", "unauthorized");
+}
+
+/// Makes the release `shop@NUMBER`, whose service does nothing.
+fn upload(by: &User<'_>, number: u32) {
+    let file = "deploy.production = { waves = ['100%'], bake = '1s' }\n[service.app]\n\
+                command = ['sleep', '9999']\nhealth.min_healthy = '1s'\nstop.drain = '0s'\n";
+    let folder = by.client.folder.path();
+    fs::create_dir_all(folder.join("out")).unwrap();
+    fs::write(folder.join("out/version"), number.to_string()).unwrap();
+    fs::write(folder.join("swell.toml"), file).unwrap();
+    by.runs(&format!("artifact push shop out --file=swell.toml --commit={number:040x}"));
+}
+
+#[test]
+fn developer_stops_a_rollout_in_production_but_does_not_steer_it() {
+    require_root();
+    let dev = Dev::start(1);
+    let admin = User::new(&dev, "root", "admin");
+    let eve = User::new(&dev, "eve", "developer");
+    for line in ["env create production", "repo create shop", "pipeline create shop --repo shop"] {
+        admin.runs(line);
+    }
+    for number in 1..=3 {
+        upload(&admin, number);
+        admin.runs("deploy shop --env production");
+    }
+    upload(&admin, 4);
+    admin.runs("env edit production --min-bake 10m");
+    admin.runs("deploy shop --env production --detach");
+    dev.wait_until("r4 bakes", |dev| dev.get("/v1/rollouts/r4")["gate"] == "bake");
+    admin.runs("env protect production --operator olga");
+
+    eve.is_refused("promote r4", "not_operator");
+    eve.is_refused("promote r4 --force --why now", "not_operator");
+    eve.runs("abort r4");
+    assert_reaches(&dev, "r4", "rolled-back");
+
+    admin.runs("env freeze production --why audit");
+    admin.runs("hold set shop --env production --why audit");
+    let attacks = [
+        "restart shop",
+        "rollback shop --to shop@1",
+        "hold lift shop --env production",
+        "env unquarantine production shop@4",
+    ];
+    let is_stopped = |line: &str| eve.tries(line).is_err_and(|said| said.contains("not_operator"));
+    assert_eq!(attacks.map(is_stopped), [true; 4], "{attacks:?}");
+
+    eve.runs("rollback shop");
+    eve.is_refused("rollback shop", "not_operator");
+    User::new(&dev, "olga", "developer").runs("hold lift shop --env production");
+    admin.runs("grant add eve operator --pipeline shop --env production");
+    eve.runs("env unquarantine production shop@4");
+}
