@@ -134,7 +134,7 @@ fn developer_stops_a_rollout_in_production_but_does_not_steer_it() {
     upload(&admin, 4);
     admin.runs("env edit production --min-bake 10m");
     admin.runs("deploy shop --env production --detach");
-    dev.wait_until("r4 bakes", |dev| dev.get("/v1/rollouts/r4")["gate"] == "bake");
+    dev.wait_until("r4 bakes", |dev| dev.get("/v1/rollouts/r4")["gate"]["gate"] == "bake");
     admin.runs("env protect production --operator olga");
 
     eve.is_refused("promote r4", "not_operator");

@@ -5,6 +5,7 @@ use std::fs;
 use super::{assert_ends, first_program, offline, run};
 use crate::{
     harness::{SWELL, copy},
+    release_process::as_developer,
     servers::{Servers, Setup},
 };
 
@@ -102,4 +103,25 @@ fn survivor_of_the_first_version_is_recovered() {
     servers.upgrade(2);
     assert_has(&servers, 2, &["unapplied"]);
     run(&servers.at(2), "audit verify");
+}
+
+#[test]
+fn tokens_and_operators_keep_their_rights_in_the_default_team() {
+    let setup = Setup { servers: 1, ..Setup::default() };
+    let mut servers = Servers::start_program(setup, first_program());
+    let client = servers.at(1);
+    assert_eq!(as_developer(&client, "ada", "repo create shop").0, 0);
+    assert_eq!(as_developer(&client, "olga", "pipeline create shop --repo shop").0, 0);
+    run(&client, "env create live");
+    run(&client, "env protect live --operator olga");
+
+    servers.kill(1);
+    servers.install(SWELL.into());
+    servers.upgrade(1);
+    assert_has(&servers, 1, &["shop"]);
+    let client = servers.at(1);
+    assert!(as_developer(&client, "ada", "team show default").1.contains("pipelines     shop"));
+    assert_eq!(as_developer(&client, "ada", "hold set shop -e live").0, 0);
+    assert_eq!(as_developer(&client, "ada", "hold lift shop -e live").0, 8);
+    assert_eq!(as_developer(&client, "olga", "hold lift shop -e live").0, 0);
 }
