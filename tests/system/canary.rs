@@ -5,6 +5,7 @@ mod clients;
 mod full;
 mod incidents;
 mod shop;
+mod signals;
 mod watch;
 
 use self::shop::{CANARY, FAILS_HALF, Shop, assert_all_get, instances, users};

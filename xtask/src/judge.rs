@@ -10,7 +10,7 @@ const BUILD: &str = "build --locked --release --package swell-analysis --example
 
 const PLOT: &str = "docs/images/judge.svg";
 
-/// Runs the command, which takes about two minutes on one core.
+/// Runs the command, which takes several minutes on one core.
 pub fn run() -> Result<()> {
     steps::run(&mut steps::cargo(BUILD)?)?;
     let mut simulation = Command::new(steps::target_dir()?.join("release/examples/judge"));

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ending::Ending,
+    report::Report,
     route::Route,
     route_report::Examples,
     statistics::Rate,
@@ -126,6 +127,18 @@ impl Concern {
             old,
             endings: Vec::new(),
             request_ids: Vec::new(),
+        }
+    }
+
+    /// The new release's failures in `report`, without a comparison. The concern names a route if
+    /// most of them are on it.
+    pub fn of_failures(report: &Report) -> Self {
+        let new = Count::failed(&report.new);
+        let concern = Self::new(Symptom::Errors, Severity::RollBack, new, Count::default())
+            .with_examples(&report.failures);
+        match report.routes().find(|(_, route)| route.new.errors > new.affected / 2) {
+            Some((name, _)) => concern.on(name),
+            None => concern,
         }
     }
 

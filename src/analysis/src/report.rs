@@ -31,19 +31,12 @@ const ROUND_SECONDS_MIN: u32 = 10;
 macro_rules! compact {
     ($(#[$meta:meta])* struct $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty,)* }) => {
         $(#[$meta])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
         pub(crate) struct $name { $($(#[$field_meta])* pub(crate) $field: $type,)* }
 
         impl Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 ($(self.$field,)*).serialize(serializer)
-            }
-        }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                let ($($field,)*) = Deserialize::deserialize(deserializer)?;
-                Ok(Self { $($field,)* })
             }
         }
     };
@@ -58,6 +51,7 @@ compact! {
         span: u32,
         count: u32,
         /// Where the user comes from, if users come from many addresses.
+        #[serde(default)]
         source: Option<Source>,
     }
 }
@@ -86,7 +80,8 @@ compact! {
     struct Draw {
         ticket: u32,
         user: User,
-source: Option<Source>,
+        #[serde(default)]
+        source: Option<Source>,
     }
 }
 

@@ -9,6 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 VERSION = os.environ["VERSION"]
 DELAY = float(os.environ["DELAY_MS"]) / 1000
 QUEUE = int(os.environ["QUEUE"])
+PREFIX = os.environ.get("PREFIX")
 failing = float(os.environ["FAILING"])
 probe_status = 200
 
@@ -37,6 +38,8 @@ class Handler(BaseHTTPRequestHandler):
         else:
             time.sleep(DELAY)
             status = 500 if random.random() < failing else 200
+            if PREFIX and self.path.startswith(PREFIX):
+                status = int(os.environ["STATUS"])
         self.send_response(status)
         self.send_header("Content-Type", "text/plain")
         self.send_header("Content-Length", str(len(body)))

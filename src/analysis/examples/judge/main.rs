@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The number of rollouts of each scenario.
-const RUNS: u64 = 200;
+const RUNS: u64 = 100;
 
 /// The results of one rule over all runs of a scenario.
 struct Score {

@@ -11,6 +11,9 @@ use crate::{
 /// The rise in a route's share of refusals that is tolerated.
 const RISE_MAX: f64 = 0.5;
 
+/// The part of the observed rise that must be beyond doubt.
+const PROVEN_RISE_MIN: f64 = 0.1;
+
 pub(super) struct Refusals;
 
 impl Signal for Refusals {
@@ -42,7 +45,7 @@ impl Signal for Refusals {
             };
             let by_user = Rate::new(refused, refused + (new.requests - new.affected));
 
-            let evidence = by_user.evidence_above(old.rate(), RISE_MAX / 2.0);
+            let evidence = by_user.evidence_above(old.rate(), PROVEN_RISE_MIN);
             if notes.proves(evidence, report.routes().count()) && has_lasted {
                 let concern = Concern::new(Symptom::Unusual, Severity::Pause, new, old).on(name);
                 concerns.push(concern.with_examples(&route.refusals.new).with_endings(&endings));

@@ -245,11 +245,14 @@ fn traffic_hint(traffic: &TrafficEvidence, rollout: &RolloutHead, logs: &str) ->
 
 /// Explains why a gateway stopped sending traffic to the new release.
 pub fn fuse(
-    BlownFuse { gateway, service }: &BlownFuse,
+    BlownFuse { gateway, service, failures }: &BlownFuse,
     Compared { new, old, .. }: &Compared,
 ) -> String {
+    let route = failures.as_ref().and_then(|failures| failures.route.as_ref());
+    let route = route.map(|route| format!(", mostly for {route}")).unwrap_or_default();
+    let examples = failures.as_deref().map(examples).unwrap_or_default();
     format!(
-        "service {service} of {new} failed many requests in a row, so gateway {gateway} sent all users back to {old}"
+        "service {service} of {new} failed many requests in a row{route}, so gateway {gateway} sent all users back to {old}{examples}"
     )
 }
 

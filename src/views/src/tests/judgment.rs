@@ -50,6 +50,7 @@ fn finding_is_shown_with_the_figures_of_both_releases() {
         "shop@5 is slower: it answered in a median of 150 ms (p99 181 ms), and shop@4 in a median of 4.2 ms (p99 62 ms)"
     );
     assert!(said(Finding::TooFewRequests).starts_with("not judged: 23 requests"));
+    assert!(said(Finding::TooFewRequests).contains("shop@5 failed 11 of 23"));
 
     let mut switched =
         TrafficEvidence { is_shadow: true, ..found(Finding::Worse(Symptom::Errors)) };

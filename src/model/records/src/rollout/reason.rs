@@ -5,7 +5,7 @@
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
-use swell_analysis::{Assessment, Carried, Details, Weight};
+use swell_analysis::{Assessment, Carried, Concern, Details, Weight};
 use swell_pipeline_file::{Compare, Thousandths};
 use swell_values::{
     digest::Digest,
@@ -443,4 +443,7 @@ pub struct BlownFuse {
     /// Name of the gateway.
     pub gateway: String,
     pub service: ServiceName,
+    /// How the requests failed at that gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<Box<Concern>>,
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::measurement::AssetCounts;
 use serde::{Deserialize, Serialize};
-use swell_analysis::{Assessment, Report, Totals};
+use swell_analysis::{Assessment, Concern, Report, Totals};
 use swell_records::rollout::{BlownFuse, Deployment};
 use swell_values::{
     ids::{EnvironmentName, GatewayId, PipelineName, ReleaseId, RolloutId, ServiceName},
@@ -133,7 +133,11 @@ impl TrialTraffic {
             return;
         }
         if trial.is_fuse_blown {
-            self.fuse = Some(BlownFuse { gateway: name.to_owned(), service: service.clone() });
+            self.fuse = Some(BlownFuse {
+                gateway: name.to_owned(),
+                service: service.clone(),
+                failures: Some(Box::new(Concern::of_failures(&trial.report))),
+            });
         }
 
         if trial.round == key.round {

@@ -276,6 +276,22 @@ fn idle_bake_grows_with_the_first_request_and_lasts_while_all_requests_have_fail
 }
 
 #[test]
+fn failures_of_earlier_bakes_count_until_they_have_paused_the_rollout() {
+    let mut deploy = baking("analysis = { inconclusive = 'pause' }");
+    // Two requests reach the new release in each bake.
+    let rare = Load { per_second: 1, users: 20, new: |_| FAILED };
+
+    for expected in [Verdict::Inconclusive, Verdict::Suspect, Verdict::Inconclusive] {
+        let report = TrialReport { watched: Millis::from_secs(70), ..recorded(&deploy, rare, 40) };
+        let readings = readings(&deploy, &report, 70);
+        assert_eq!(concluded(&deploy, &readings, 70).unwrap().0, expected);
+
+        deploy.world.ok(action(&deploy, &readings, 70).unwrap());
+        deploy.world.ok(RolloutAction::Resume { rollout: deploy.id });
+    }
+}
+
+#[test]
 fn bake_goes_on_while_enough_requests_may_still_come() {
     let deploy = baking("");
     let load = Load { per_second: 40, ..FINE };

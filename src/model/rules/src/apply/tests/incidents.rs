@@ -207,7 +207,8 @@ fn lose(world: &mut World, target: u32) {
 fn failed_requests_quarantine_no_release_whose_canary_rebooted_or_is_lost() {
     let (mut world, _, id) = baking();
     let canary = world.rollout(id).sets.changed.min().unwrap();
-    let fuse = Evidence::Fuse(BlownFuse { gateway: "edge".into(), service: name("web") });
+    let fuse =
+        Evidence::Fuse(BlownFuse { gateway: "edge".into(), service: name("web"), failures: None });
     world.ok(world.rollout(id).verdict_of(Gate::Analysis, Verdict::Fail, fuse));
     world.ok(RolloutAction::RevertTargets { rollout: id, targets: [canary].into() });
     let is_quarantined = |mut world: World| {
