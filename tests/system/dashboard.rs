@@ -55,6 +55,11 @@ mod full {
     }
 
     #[test]
+    fn owner_manages_a_team_and_buttons_follow_the_grants() {
+        run("teams");
+    }
+
+    #[test]
     fn hostile_text_stays_text() {
         run("hostile-text");
     }

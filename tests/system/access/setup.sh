@@ -84,12 +84,12 @@ wait_for builds/b1 ended True
 swell deploy hush --env production --why MARKER-deploy
 swell run hush --env production -- /bin/sh -c "$print_marker"
 swell flag set hush checkout --env production --on 10% --why MARKER-flag
-swell domain add hush.example hush/production/web --no-certificate
+swell domain add hush.example hush/production/web --no-cert
 swell cert add hush.example --env production --authority https://127.0.0.1:1/directory --detach
 
 # Its second release fails in staging.
 mkdir broken
-service "$print_marker; exit 1" MARKER-setting >broken/swell.toml
+service "seq 2000; $print_marker; exit 1" MARKER-setting >broken/swell.toml
 swell artifact push hush broken --commit $commit --file broken/swell.toml
 swell deploy hush --env staging --release hush@2 || true
 
@@ -102,12 +102,12 @@ for name in apple zebra; do
     service "exec sleep 3600" $name >$name/swell.toml
     swell artifact push $name $name --commit $commit --file $name/swell.toml
     swell deploy $name --env staging --detach
-    swell domain add $name.other.example $name/staging/web --no-certificate
+    swell domain add $name.other.example $name/staging/web --no-cert
 done
 
 # A third release waits for approval.
 swell env protect production --approvals 1
-swell config set hush --env production SETTING=MARKER-changed --detach
+swell reconfigure hush --env production --set SETTING=MARKER-changed --detach
 swell hold set hush --env production --why MARKER-hold
 wait_for rollouts/r3 ended True
 wait_for rollouts/r4 ended True
