@@ -36,6 +36,11 @@ fn only_a_whole_session_from_the_own_origin_changes_something() {
     run("sign-in");
 }
 
+#[test]
+fn people_sign_in_through_a_real_provider_across_three_servers() {
+    run("single-sign-on");
+}
+
 mod full {
     use super::run;
 

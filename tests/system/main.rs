@@ -46,6 +46,7 @@ mod once;
 mod outage;
 mod ownership;
 mod phase_kills;
+mod pipeline_secrets;
 mod placement;
 mod planted_bugs;
 mod policy;

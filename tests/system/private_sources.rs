@@ -113,7 +113,7 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
 
     ok(&format!("secret set key --file {} --pipeline shop --host {ssh_host}", file("deploy_key")));
     ok(&format!(
-        "secret set token --file {} --pipeline shop --pipeline lib --pipeline app --host {https_host}",
+        "secret set token --file {} --shared --pipeline shop --pipeline lib --pipeline app --host {https_host}",
         file("token")
     ));
     ok(&format!("pipeline create shop --url {ssh} --no-supersede"));

@@ -8,7 +8,10 @@ use std::{
     process::{Command, Stdio},
 };
 
-use reqwest::Method;
+use reqwest::{
+    Method,
+    header::{AUTHORIZATION, HeaderMap},
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -132,13 +135,9 @@ fn kinds(client: &Client, subject: &str) -> Vec<String> {
         .collect()
 }
 
-/// The status of a request with another token than the administrator's.
-fn status_with(client: &Client, token: &str, method: Method, path: &str) -> u16 {
-    let headers = [(reqwest::header::AUTHORIZATION, format!("Bearer {token}").parse().unwrap())];
-    client
-        .request(method, path, |request| request.headers(headers.into_iter().collect()))
-        .unwrap()
-        .0
+/// The header that replaces the administrator's token.
+fn bearer(token: &str) -> HeaderMap {
+    HeaderMap::from_iter([(AUTHORIZATION, format!("Bearer {token}").parse().unwrap())])
 }
 
 fn start_fleet(vault: &Vault) -> Servers {
@@ -208,7 +207,7 @@ fn secret_reaches_twenty_targets_in_waves_and_back_survives_a_reboot_and_is_in_n
     client.ok(&["deploy", "shop"]);
     wait_for_all(&client, PASSWORDS[0]);
     assert_eq!(
-        kinds(&client, "secret/db"),
+        kinds(&client, "secret/shop/db"),
         ["secret.version-added", "secret.edited", "secret.granted"]
     );
     assert!(vault.count("?version=1") < usize::from(TARGETS), "targets share reads");
@@ -225,7 +224,9 @@ fn secret_reaches_twenty_targets_in_waves_and_back_survives_a_reboot_and_is_in_n
     });
     let stranger = client.create_token(&["stranger", "--role", "agent"]);
     client.wait_until("no other agent gets them", |client| {
-        status_with(client, &stranger, Method::GET, "/v1/agents/secrets/production/shop@1") == 403
+        let path = "/v1/agents/secrets/production/shop@1";
+        client.request(Method::GET, path, |request| request.headers(bearer(&stranger))).unwrap().0
+            == 403
     });
 
     // Servers cache what Vault gave them, so the rotation works while Vault is sealed.
@@ -255,7 +256,7 @@ fn secret_reaches_twenty_targets_in_waves_and_back_survives_a_reboot_and_is_in_n
     assert!(
         client
             .fails(&["secret", "rm", "db", "--yes"], 7)
-            .contains("shop uses secret `db` in production")
+            .contains("shop uses secret `shop/db` in production")
     );
 
     client.ok(&["backup", "keygen", "recovery"]);
@@ -312,8 +313,14 @@ fn only_an_administrator_reveals_a_secret_and_each_time_is_an_event() {
     assert!(client.ok(&["audit", "--subject", "secret/store"]).contains("version 1 for reveal"));
     for role in ["developer", "viewer", "runner", "agent"] {
         let token = client.create_token(&[role, "--role", role]);
-        for path in ["/v1/secrets", "/v1/secrets/store/reveal", "/v1/secrets/store/revoke"] {
-            assert_eq!(status_with(&client, &token, Method::POST, path), 403, "{role} {path}");
+        for (path, body) in [
+            ("/v1/secrets", json!({ "name": "store", "value": "mine" })),
+            ("/v1/secrets/store/reveal", json!({})),
+            ("/v1/secrets/store/revoke", json!({ "version": 1 })),
+        ] {
+            let answer = client
+                .request(Method::POST, path, |request| request.headers(bearer(&token)).json(&body));
+            assert_eq!(answer.unwrap().0, 403, "{role} {path}");
         }
     }
 

@@ -37,7 +37,12 @@ pub fn cluster(count: u64, forges: &Forges) -> Servers {
         "runner-1",
         servers.command("runner-1", &["runner", "--config", "server.toml", "--join", &token]),
     );
-    set_secret(&servers.at(1), "hook", HOOK_SECRET, &["--pipeline", "shop", "--webhooks"]);
+    set_secret(
+        &servers.at(1),
+        "hook",
+        HOOK_SECRET,
+        &["--shared", "--pipeline", "shop", "--webhooks"],
+    );
     set_secret(&servers.at(1), "token", TOKEN, &[]);
     servers
 }

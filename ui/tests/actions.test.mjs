@@ -169,7 +169,7 @@ suite("actions by keyboard", async ({ cluster, check }) => {
     const page = await open("/ui/secrets");
     await shows(page, "api_key");
     assert.ok(!(await page.content()).includes("open sesame"));
-    await act(page, "Reveal", { command: "swell secret reveal api_key", reason: "Checking the key" });
+    await act(page, "Reveal", { command: "swell secret reveal api_key --shared", reason: "Checking the key" });
     await shows(page.getByRole("dialog"), "open sesame");
     await activate(page.getByRole("button", { name: "Done" }));
     await page.getByText("open sesame").waitFor({ state: "detached" });

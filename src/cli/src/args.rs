@@ -7,7 +7,7 @@ use super::{
         act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy,
         diff, domain, env, events, flag, fleet, forge, git_credential, git_remote, grant, history,
         hold, image, init, instances, login, logs, maintenance, pipeline, plan, preview,
-        reconfigure, repo, restart, rollback, run, secret, service_account, status, task, team,
+        reconfigure, repo, restart, rollback, run, secret, sso, service_account, status, task, team,
         test_results, token, trigger, undeploy, upgrade, validate, why,
     },
     globals::Globals,
@@ -173,8 +173,16 @@ pub enum Command {
     /// Manages tokens: one for each person, agent, runner and gateway
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Stores a token for a server
+    /// Manages single sign-on through an OpenID Connect provider
+    #[command(subcommand)]
+    Sso(sso::SsoCommand),
+    /// Manages the people who use single sign-on
+    #[command(subcommand)]
+    Person(sso::PersonCommand),
+    /// Signs in to a server through a browser, or stores a token for it
     Login(login::LoginArgs),
+    /// Ends your sign-in, and deletes the stored token
+    Logout,
     /// Shows the name and role that your token has on the server
     Whoami,
     /// Passes your token to git, as a credential helper

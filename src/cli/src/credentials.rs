@@ -41,7 +41,7 @@ pub fn find(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Result
     if !is_chosen_by_project(settings) {
         return Ok(Some(given.trim().to_owned()));
     }
-    if let Some(stored) = common_token(addr, |addr| stored_for(addr, var))? {
+    if let Some(stored) = stored(addr, var)? {
         return Ok(Some(stored));
     }
 
@@ -66,6 +66,11 @@ fn common_token(
     let mut tokens = addr.split(',').map(token_for).collect::<Result<Vec<_>>>()?;
     tokens.dedup();
     Ok(if tokens.len() == 1 { tokens.remove(0) } else { None })
+}
+
+/// The token that `swell login` stored for all servers in `addr`.
+pub fn stored(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
+    common_token(addr, |addr| stored_for(addr, var))
 }
 
 fn stored_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
@@ -97,12 +102,26 @@ fn local(folder: &Path, addr: &str) -> Option<String> {
 /// Stores `token` for each server in `addr`, in a file that only its owner can read. Returns the
 /// file.
 pub fn store(addr: &str, token: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<PathBuf> {
+    edit_stored(var, |stored| {
+        stored.extend(addr.split(',').map(|addr| (normal(addr), token.to_owned())))
+    })
+}
+
+/// Deletes a stored token, for whichever servers it was stored.
+pub fn forget(token: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<PathBuf> {
+    edit_stored(var, |stored| stored.retain(|_, kept| kept.as_str() != token))
+}
+
+fn edit_stored(
+    var: &dyn Fn(&str) -> Option<String>,
+    change: impl FnOnce(&mut Stored),
+) -> Result<PathBuf> {
     let path = stored_file(var).ok_or_else(|| {
         Failure::usage("no home directory to store the token in")
             .hint("set HOME, or use SWELL_TOKEN")
     })?;
     let mut stored = read_stored(&path)?;
-    stored.extend(addr.split(',').map(|addr| (normal(addr), token.to_owned())));
+    change(&mut stored);
     let text = toml::to_string(&stored).map_err(|error| Failure::usage(error.to_string()))?;
     write_secret(&path, &text).map_err(|error| file_error("write", &path, &error))?;
     Ok(path)

@@ -9,7 +9,7 @@ use crate::{
     client::shown,
     error::{ClientError, ErrorKind, Result},
 };
-use swell_api::cluster::AuthorityView;
+use swell_api::access::sso::SignInOptionsView;
 use swell_security::tls::pinned_client_config;
 use swell_system::error_chain::chain;
 use swell_values::digest::Digest;
@@ -18,7 +18,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Fetches the certificate of the cluster's CA. Uses the first of `servers` that proves that the CA
 /// with this hash issued its certificate.
-pub async fn fetch_authority(servers: &[Url], hash: Digest, token: &str) -> Result<String> {
+pub async fn fetch_authority(servers: &[Url], hash: Digest) -> Result<String> {
     let mut failure = ClientError::new(
         ErrorKind::Invalid,
         "usage",
@@ -26,8 +26,9 @@ pub async fn fetch_authority(servers: &[Url], hash: Digest, token: &str) -> Resu
     )
     .hint("write --addr https://HOST:PORT");
     for server in servers.iter().filter(|server| server.scheme() == "https") {
-        let detail = match fetch_from(server, hash, token).await {
-            Ok(authority) => return Ok(authority.certificate),
+        let detail = match fetch_from(server, hash).await {
+            Ok(SignInOptionsView { ca: Some(certificate), .. }) => return Ok(certificate),
+            Ok(_) => format!("{} does not have the CA yet", shown(server)),
             Err(error) => {
                 format!(
                     "failed to fetch the CA with this hash from {}: {}",
@@ -37,18 +38,17 @@ pub async fn fetch_authority(servers: &[Url], hash: Digest, token: &str) -> Resu
             }
         };
         failure = ClientError::new(ErrorKind::NotAllowed, "untrusted", detail)
-            .hint("check the address, the token, and the hash that `swell cluster ca show` prints");
+            .hint("check the address, and the hash that `swell cluster ca show` prints");
     }
     Err(failure)
 }
 
-async fn fetch_from(server: &Url, hash: Digest, token: &str) -> reqwest::Result<AuthorityView> {
+async fn fetch_from(server: &Url, hash: Digest) -> reqwest::Result<SignInOptionsView> {
     let client =
         reqwest::Client::builder().tls_backend_preconfigured(pinned_client_config(hash)).no_proxy();
     let client = client.redirect(redirect::Policy::none()).timeout(ANSWER_WITHIN).build()?;
     client
-        .get(format!("{}{}", shown(server), api::get_authority().target()))
-        .bearer_auth(token)
+        .get(format!("{}{}", shown(server), api::get_sign_in_options().target()))
         .send()
         .await?
         .error_for_status()?

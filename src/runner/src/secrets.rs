@@ -46,7 +46,7 @@ impl Run {
                         self.record.phases.last().map_or(Phase::Checkout, |last| last.phase);
                     let pipeline = &self.job.build.pipeline;
                     let hint = format!(
-                        "an admin gives builds a secret with `swell secret set NAME --pipeline {pipeline} --builds`"
+                        "an owner gives builds a secret with `swell secret set NAME --pipeline {pipeline} --builds`"
                     );
                     return Err(Stop::End(AttemptEnd::Failed(BuildFailure {
                         phase,

@@ -6,7 +6,24 @@ use swell_records::{
     secret::{Entry, Secret, Version},
     tables::{ReadTables, TablesError},
 };
-use swell_rules::secret::access::{Replacement, Usage, replacements};
+use swell_rules::{
+    access::Visible,
+    secret::access::{Replacement, Usage, replacements},
+};
+
+/// The part of `secret` that concerns visible pipelines. None if there is no such part.
+pub fn visible_part(secret: &Secret, visible: &Visible) -> Option<Secret> {
+    let mut part = secret.clone();
+    match &secret.id.pipeline {
+        Some(owner) if !visible.pipeline(owner) => return None,
+        None if !visible.is_all() => part.entries.retain_mut(|entry| {
+            entry.scope.pipelines.retain(|pipeline| visible.pipeline(pipeline));
+            !entry.scope.pipelines.is_empty()
+        }),
+        _ => {}
+    }
+    (!part.entries.is_empty()).then_some(part)
+}
 
 /// The view of `secret`. Without `usages`, this is the short form used in lists.
 pub fn secret_view(secret: Secret, usages: Option<Vec<Usage>>) -> SecretView {

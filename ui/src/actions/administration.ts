@@ -1,5 +1,5 @@
 // The actions on environments, targets, gateways and secrets.
-import { Ban, CircleCheck, Eye, ShieldOff, Snowflake, Sun, Trash2 } from "lucide";
+import { Ban, CircleCheck, Eye, ShieldOff, Snowflake, Sun, Trash2, UserX } from "lucide";
 import { api, body } from "../api/client";
 import { administer } from "../api/permissions.svelte";
 import { fromBase64, pipelineOf } from "../text/format";
@@ -85,16 +85,37 @@ export const removeGateway = (gateway: string): Action => ({
   },
 });
 
-export const reveal = (name: string, environment?: string | null): Action => ({
+export const removePerson = (person: string): Action => ({
+  label: "Remove",
+  icon: UserX,
+  title: `Remove ${person}`,
+  effect: "This revokes the person's sign-ins, tokens and grants. They can sign in again unless the provider refuses them.",
+  needs: administer,
+  danger: true,
+  reason: "optional",
+  command: () => ["person", "rm", person],
+  async run({ why }, headers) {
+    await api.POST("/v1/people/{person}/remove", { params: { path: { person } }, body: { why }, headers });
+    return { done: `${person} is removed.` };
+  },
+});
+
+export const reveal = (name: string, pipeline?: string | null, environment?: string | null): Action => ({
   label: "Reveal",
   icon: Eye,
   title: `Reveal ${name}${environment ? ` for ${environment}` : ""}`,
   effect: "This shows the current value on your screen. The audit log records that you read it.",
-  needs: administer,
+  needs: pipeline ? { permission: "manage-secrets", pipeline } : administer,
   reason: "optional",
-  command: () => ["secret", "reveal", name, ...flag("--env", environment)],
+  command: () => [
+    "secret",
+    "reveal",
+    name,
+    ...(pipeline ? ["--pipeline", pipeline] : ["--shared"]),
+    ...flag("--env", environment),
+  ],
   async run({ why }, headers) {
-    const request = { params: { path: { name } }, body: { environment, why }, headers };
+    const request = { params: { path: { name } }, body: { pipeline, environment, why }, headers };
     const { value_base64 } = await body(api.POST("/v1/secrets/{name}/reveal", request));
     try {
       return { revealed: new TextDecoder("utf-8", { fatal: true }).decode(fromBase64(value_base64)) };

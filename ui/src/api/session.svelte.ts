@@ -1,5 +1,6 @@
 // Signs this browser in and out.
 import { api, body, Problem, sessionKey } from "./client";
+import { finishSignIn, isBackFromProvider } from "./single-sign-on";
 import type { Whoami } from "./types";
 
 class Session {
@@ -11,6 +12,7 @@ class Session {
 
   /** Uses the stored key if it is valid, and else the one-time link in the address. */
   async start() {
+    if (isBackFromProvider()) return this.#begin(finishSignIn());
     const code = location.hash.match(/^#sign-in=(.+)$/)?.[1];
     if (code) history.replaceState(null, "", location.pathname + location.search);
     if (sessionKey.get() || !code) await this.identify();
@@ -18,9 +20,13 @@ class Session {
     else if (code) await this.signIn({ code });
   }
 
-  async signIn(credential: { token: string } | { code: string }) {
+  signIn(credential: { token: string } | { code: string }) {
+    return this.#begin(body(api.POST("/v1/browser-sessions", { body: credential })));
+  }
+
+  async #begin(answer: Promise<{ key: string }>) {
     try {
-      const { key } = await body(api.POST("/v1/browser-sessions", { body: credential }));
+      const { key } = await answer;
       sessionKey.set(key);
       await this.identify();
     } catch (error) {
@@ -43,9 +49,14 @@ class Session {
   }
 
   async signOut() {
-    // Without the key the cookie is useless, so the person is signed out even if the server does not answer.
-    await api.DELETE("/v1/browser-sessions").catch(() => {});
+    const isEnded = await api.DELETE("/v1/browser-sessions").then(
+      () => true,
+      () => false,
+    );
+    // Without the key the cookie is useless, so this browser is signed out even if the server does not answer.
     this.forget();
+    const hint = "If someone may have copied the session, ask an administrator to revoke its token.";
+    this.problem = isEnded ? undefined : new Problem(503, "This browser is signed out, but the server did not confirm it.", hint);
   }
 
   forget() {

@@ -1,12 +1,28 @@
-<!-- Asks for a token, and says how to get a one-time link instead. -->
+<!-- Offers single sign-on if the cluster has it, a one-time link, and a token. -->
 <script lang="ts">
+  import { api, body, Problem } from "../api/client";
   import { session } from "../api/session.svelte";
+  import { goToProvider } from "../api/single-sign-on";
   import Command from "../components/Command.svelte";
   import ProblemNotice from "../components/ProblemNotice.svelte";
   import Logo from "./Logo.svelte";
 
   let token = $state("");
   let busy = $state(false);
+  let hasProvider = $state(false);
+
+  async function useProvider() {
+    await goToProvider().catch((error) => (session.problem = Problem.from(error)));
+  }
+
+  $effect(() => {
+    if (session.state !== "signed-out") return;
+    // Without an answer, the other ways to sign in remain.
+    body(api.GET("/v1/sso")).then(
+      ({ sso }) => (hasProvider = sso),
+      () => {},
+    );
+  });
 
   async function submit(event: SubmitEvent) {
     event.preventDefault();
@@ -33,6 +49,10 @@
     {:else}
       <h1>Sign in</h1>
       {#if session.problem}<ProblemNotice problem={session.problem} />{/if}
+      {#if hasProvider}
+        <button class="button primary" onclick={useProvider}>Use single sign-on</button>
+        <p class="or muted small">or use a link</p>
+      {/if}
       <div class="stack tight">
         <p class="muted">Run this command in a terminal. It prints a link that signs you in once.</p>
         <Command line="swell ui" />
@@ -40,7 +60,7 @@
       <p class="or muted small">or paste a token</p>
       <form class="stack" onsubmit={submit}>
         <label class="field">Token <input type="password" autocomplete="off" required bind:value={token} /></label>
-        <button class="button primary" disabled={busy}>Sign in</button>
+        <button class={["button", { primary: !hasProvider }]} disabled={busy}>Sign in</button>
       </form>
     {/if}
   </div>

@@ -8,6 +8,7 @@ import DeploymentPage from "../pages/deployment/DeploymentPage.svelte";
 import EnvironmentsPage from "../pages/environments/EnvironmentsPage.svelte";
 import FleetPage from "../pages/fleet/FleetPage.svelte";
 import TargetPage from "../pages/fleet/TargetPage.svelte";
+import LoginPage from "../pages/login/LoginPage.svelte";
 import NotFoundPage from "../pages/NotFoundPage.svelte";
 import OverviewPage from "../pages/overview/OverviewPage.svelte";
 import PipelinePage from "../pages/pipeline/PipelinePage.svelte";
@@ -48,6 +49,7 @@ const routes: [RegExp, Component<any>][] = [
   [/^\/ui\/teams\/(?<name>[\w.-]+)$/, TeamPage],
   [/^\/ui\/cluster$/, ClusterPage],
   [/^\/ui\/activity$/, ActivityPage],
+  [/^\/ui\/login$/, LoginPage],
 ];
 
 export function routeOf(path: string): { page: Component<any>; properties: Record<string, string> } {

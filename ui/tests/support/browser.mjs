@@ -33,14 +33,16 @@ export class Browser {
    * Opens `route` in a fresh profile, signed in as the holder of the token `as`, or signed out with `as: null`.
    *
    * `page.faults` collects console warnings, exceptions, native dialogs and requests to other origins. `expected` matches the
-   * console messages that the caller provokes on purpose. Other options are those of Playwright's `newContext`.
+   * console messages that the caller provokes on purpose, and `provider` is an origin that the tab may visit to sign in.
+   * Other options are those of Playwright's `newContext`.
    */
-  async open(route, { as = "priya", origin = this.origin, expected, ...options } = {}) {
+  async open(route, { as = "priya", origin = this.origin, expected, provider, ...options } = {}) {
     const context = await this.chromium.newContext({ ...DESKTOP, baseURL: origin, locale: "en-US", ...options });
     context.setDefaultTimeout(TIMEOUT_MS);
     const page = await context.newPage();
     const faults = (page.faults = []);
     const checkAddress = (address) => {
+      if (provider && address.startsWith(`${provider}/`)) return;
       if (!address.startsWith("data:") && new URL(address).host !== new URL(origin).host) faults.push(`request to ${address}`);
     };
     page.on("request", (request) => checkAddress(request.url()));

@@ -119,9 +119,10 @@ async function addSecrets(cluster) {
   const set = (name, ...flags) =>
     cluster.swell(["secret", "set", name, ...flags], { as: "priya", input: `example-${Math.random()}` });
   await set("database_password", "--pipeline", "billing", "--services");
-  await set("payment_api_key", "--pipeline", "checkout", "--pipeline", "billing", "--services", "--branch", "main");
+  await set("payment_api_key", "--shared", "--pipeline", "checkout", "--pipeline", "billing", "--services", "--branch", "main");
   await set(
     "payment_api_key",
+    "--shared",
     "--keep-value",
     "--pipeline",
     "checkout",

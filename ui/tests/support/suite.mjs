@@ -9,19 +9,19 @@ import { Cluster } from "./cluster.mjs";
 import { addPeople } from "./pipeline.mjs";
 
 /**
- * Calls `body` with `{ cluster, browser, check }`, and stops everything afterward.
+ * Calls `body` with `{ cluster, browser, check }`, and stops everything afterward. `options` are those of `Cluster.start`.
  *
  * `check(name, run)` is one test. `run` gets a function like `Browser.open`, and the test fails if a tab that it opened has a
  * fault. `ONLY=PATTERN` skips the checks with other names, and `KEEP_LOGS=DIR` keeps a picture of each tab of a failed one.
  */
-export function suite(title, body) {
+export function suite(title, body, options) {
   test(title, (context) =>
     Cluster.run(async (cluster) => {
       const [browser] = await Promise.all([Browser.start(cluster), addPeople(cluster)]);
       const skip = (name) => !new RegExp(process.env.ONLY ?? "").test(name);
       const check = (name, run) => context.test(name, { skip: skip(name) }, () => withTabs(browser, name, run));
       await body({ cluster, browser, check });
-    }),
+    }, options),
   );
 }
 

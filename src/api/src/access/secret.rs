@@ -236,7 +236,7 @@ pub struct SecretFilter {
     /// Returns only secrets that belong to this pipeline, or are shared with it.
     #[param(value_type = Option<String>)]
     pub pipeline: Option<PipelineName>,
-    /// Maximum number of items to return.
+    /// Number of items, 1 to 500. Default: 50.
     pub limit: Option<usize>,
     /// The `next` value of the previous page.
     pub cursor: Option<String>,

@@ -129,11 +129,13 @@ impl PersonView {
     }
 }
 
-/// The ways to sign in beside a token.
+/// What a client needs to know before it signs in.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SignInOptionsView {
     /// Whether an identity provider is set.
     pub sso: bool,
+    /// Certificate of the cluster's CA as PEM, for a client that knows only its hash.
+    pub ca: Option<String>,
 }
 
 /// A sign-in that a browser has begun.

@@ -11,7 +11,10 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
-use super::{LIST_MAX, first_items};
+use super::{
+    LIST_MAX, first_items,
+    secret_name::{self, SecretArgs},
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result, file_error},
@@ -22,19 +25,25 @@ use crate::{
 };
 use swell_api::{
     access::secret::{
-        RemoveSecret, RevealSecret, RevokeSecretVersion, SecretScope, SecretView, SetSecret,
+        RemoveSecret, RevealSecret, RevokeSecretVersion, SecretFilter, SecretOwner, SecretScope,
+        SecretView, SetSecret,
     },
     rollout::{RotationView, requests::CreateRotation},
 };
 use swell_client::{Answer, Client, api};
 use swell_records::secret::Scope;
-use swell_values::secret::VALUE_BYTES_MAX;
+use swell_values::{
+    ids::PipelineName,
+    secret::{SecretId, VALUE_BYTES_MAX},
+};
 
 /// Subcommands of `swell secret`
 #[derive(Debug, clap::Subcommand)]
 pub enum SecretCommand {
     /// Sets a secret's value from standard input or a file, and what may use it
     Set {
+        /// Name of the secret, or PIPELINE/NAME
+        name: String,
         #[command(flatten)]
         value: ValueArgs,
         #[command(flatten)]
@@ -42,14 +51,17 @@ pub enum SecretCommand {
     },
     /// Lists secrets, without their values
     Ls {
+        /// List only the secrets that belong to this pipeline, or are shared with it
+        #[arg(long, value_name = "NAME")]
+        pipeline: Option<String>,
         /// Number of secrets to list
         #[arg(long, short = 'n', default_value_t = LIST_MAX, value_name = "N")]
         limit: usize,
     },
     /// Prints a secret's value, and records who requested it
     Reveal {
-        /// Name of the secret
-        name: String,
+        #[command(flatten)]
+        secret: SecretArgs,
         /// Number of the version [default: the current one]
         #[arg(value_name = "VERSION")]
         number: Option<u32>,
@@ -62,11 +74,13 @@ pub enum SecretCommand {
     },
     /// Lists the versions of a secret and the releases that run with them
     History {
-        /// Name of the secret
-        name: String,
+        #[command(flatten)]
+        secret: SecretArgs,
     },
     /// Sets a new value and rolls it out, as a new release wherever an older one runs
     Rotate {
+        #[command(flatten)]
+        secret: SecretArgs,
         #[command(flatten)]
         value: ValueArgs,
         #[command(flatten)]
@@ -74,8 +88,8 @@ pub enum SecretCommand {
     },
     /// Destroys an old version, so that not even a rollback can bring it back
     Revoke {
-        /// Name of the secret
-        name: String,
+        #[command(flatten)]
+        secret: SecretArgs,
         /// Number of the version
         #[arg(value_name = "VERSION")]
         number: u32,
@@ -85,8 +99,8 @@ pub enum SecretCommand {
     },
     /// Destroys all versions of a secret
     Rm {
-        /// Name of the secret
-        name: String,
+        #[command(flatten)]
+        secret: SecretArgs,
         /// Remove only the value of this environment
         #[arg(long, short = 'e', value_name = "NAME")]
         env: Option<String>,
@@ -99,11 +113,9 @@ pub enum SecretCommand {
     },
 }
 
-/// A secret and the source of its value.
+/// The source of a secret's value.
 #[derive(Debug, clap::Args)]
 pub struct ValueArgs {
-    /// Name of the secret
-    pub name: String,
     /// Environment whose services get this value instead of the general one
     #[arg(long, short = 'e', value_name = "NAME")]
     pub env: Option<String>,
@@ -125,25 +137,28 @@ pub struct ValueArgs {
 /// The allowed uses of a value.
 #[derive(Debug, clap::Args)]
 pub struct ScopeArgs {
-    /// Pipeline that may use the secret; repeat it for each pipeline; replaces all previously
-    /// allowed uses
+    /// Pipeline that the secret belongs to; with --shared, repeat it for each pipeline that may use
+    /// the secret; replaces all previously allowed uses
     #[arg(long = "pipeline", value_name = "NAME")]
     pub pipelines: Vec<String>,
+    /// Set the secret of this name that belongs to no pipeline; for administrators
+    #[arg(long)]
+    pub shared: bool,
     /// Allow the builds of these pipelines to use the secret
-    #[arg(long, requires = "pipelines")]
+    #[arg(long)]
     pub builds: bool,
     /// Allow the services of these pipelines to use the secret; --env implies this
-    #[arg(long, requires = "pipelines")]
+    #[arg(long)]
     pub services: bool,
     /// Allow these pipelines to verify webhooks with the secret
-    #[arg(long, requires = "pipelines")]
+    #[arg(long)]
     pub webhooks: bool,
     /// Allow these pipelines to log in to this host with the secret; repeat it for each host
-    #[arg(long = "host", value_name = "HOST[:PORT]", requires = "pipelines")]
+    #[arg(long = "host", value_name = "HOST[:PORT]")]
     pub hosts: Vec<String>,
     /// Allow only builds and services from this branch, such as main or release/*; repeat it for
     /// each branch [default: any]
-    #[arg(long = "branch", value_name = "PATTERN", requires = "pipelines")]
+    #[arg(long = "branch", value_name = "PATTERN")]
     pub branches: Vec<String>,
 }
 
@@ -152,76 +167,127 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
     let client = context.client()?;
     let output = &context.output;
     match command {
-        SecretCommand::Set { value, scope } => {
-            let answer = set(&client, &value, requested_scope(&value, scope)?).await?;
+        SecretCommand::Set { name, value, scope } => {
+            let pipelines: Vec<PipelineName> = parse_all(&scope.pipelines)?;
+            let id = secret_name::to_set(&client, &name, &pipelines, scope.shared).await?;
+            let scope = requested_scope(&id, &value, scope)?;
+            warn_of_shared(context, &client, &id).await?;
+            let answer = set(&client, &id, &value, scope).await?;
             show(context, &answer, |secret| overview(context, std::slice::from_ref(secret)))?;
         }
-        SecretCommand::Ls { limit } => {
-            let (secrets, items) =
-                Answer::unzip(first_items(context, &client, api::list_secrets(), limit).await?);
+        SecretCommand::Ls { pipeline, limit } => {
+            let filter = SecretFilter { pipeline: parse_optional(pipeline)?, ..Default::default() };
+            let (secrets, items) = Answer::unzip(
+                first_items(context, &client, api::list_secrets(&filter), limit).await?,
+            );
             output.result(&json!({ "items": items }), || overview(context, &secrets))?;
         }
-        SecretCommand::Reveal { name, number, env, why } => {
-            let request = RevealSecret { version: number, environment: parse_optional(env)?, why };
-            let answer = client.send(api::reveal_secret(&name, &request)).await?;
+        SecretCommand::Reveal { secret, number, env, why } => {
+            let id = secret.resolve(&client).await?;
+            let request = RevealSecret {
+                pipeline: id.pipeline,
+                version: number,
+                environment: parse_optional(env)?,
+                why,
+            };
+            let answer = client.send(api::reveal_secret(id.name.as_str(), &request)).await?;
             let bytes = STANDARD.decode(&answer.view.value_base64).map_err(io::Error::other)?;
             output.bytes(&answer.value, &bytes)?;
         }
-        SecretCommand::History { name } => {
-            show(context, &client.send(api::get_secret(&name)).await?, |secret| {
-                history(context, secret)
-            })?;
-            output.progress(format!("`swell audit --subject secret/{name}` lists who read it"));
+        SecretCommand::History { secret } => {
+            let id = secret.resolve(&client).await?;
+            show(context, &get(&client, &id).await?, |secret| history(context, secret))?;
+            output.progress(format!("`swell audit --subject secret/{id}` lists who read it"));
         }
-        SecretCommand::Rotate { value, follow } => {
-            return rotate(context, &client, &value, &follow).await;
+        SecretCommand::Rotate { secret, value, follow } => {
+            let id = secret.resolve(&client).await?;
+            return rotate(context, &client, &id, &value, &follow).await;
         }
-        SecretCommand::Revoke { name, number, why } => {
+        SecretCommand::Revoke { secret, number, why } => {
+            let id = secret.resolve(&client).await?;
             let answer = client
                 .send(api::revoke_secret_version(
-                    &name,
-                    &RevokeSecretVersion { version: number, why },
+                    id.name.as_str(),
+                    &RevokeSecretVersion { pipeline: id.pipeline, version: number, why },
                 ))
                 .await?;
             show(context, &answer, |secret| history(context, secret))?;
         }
-        SecretCommand::Rm { name, env, force, yes } => {
+        SecretCommand::Rm { secret, env, force, yes } => {
+            let id = secret.resolve(&client).await?;
             let what = env
                 .as_ref()
-                .map_or_else(|| format!("secret {name}"), |env| format!("secret {name} in {env}"));
+                .map_or_else(|| format!("secret {id}"), |env| format!("secret {id} in {env}"));
             if !yes {
                 return Err(Failure::usage(format!("this destroys every version of {what}"))
                     .hint("confirm it with --yes"));
             }
-            let query = RemoveSecret { environment: parse_optional(env)?, force: Some(force) };
-            client.send(api::remove_secret(&name, &query)).await?;
-            output.result(&json!({ "name": name, "removed": true }), || {
-                format!("removed {what}\n")
-            })?;
+            let query = RemoveSecret {
+                pipeline: id.pipeline.clone(),
+                environment: parse_optional(env)?,
+                force: Some(force),
+            };
+            client.send(api::remove_secret(id.name.as_str(), &query)).await?;
+            output.result(
+                &json!({ "name": id.name, "pipeline": id.pipeline, "removed": true }),
+                || format!("removed {what}\n"),
+            )?;
         }
     }
     Ok(Exit::Done)
 }
 
 /// The uses that the flags allow. `None` leaves the secret's uses unchanged.
-fn requested_scope(value: &ValueArgs, args: ScopeArgs) -> Result<Option<SecretScope>> {
-    let ScopeArgs { pipelines, builds, services, webhooks, hosts, branches } = args;
-    if pipelines.is_empty() {
+fn requested_scope(
+    id: &SecretId,
+    value: &ValueArgs,
+    args: ScopeArgs,
+) -> Result<Option<SecretScope>> {
+    let ScopeArgs { pipelines, builds, services, webhooks, hosts, branches, .. } = args;
+    let has_use = builds || services || webhooks || !hosts.is_empty();
+    if pipelines.is_empty() && branches.is_empty() && !has_use {
         return Ok(None);
     }
 
-    let services = services || value.env.is_some();
-    let has_use = builds || services || webhooks || !hosts.is_empty();
-    if !has_use {
-        let failure = Failure::usage("--pipeline does not say what the secret may be used for");
+    if !has_use && value.env.is_none() {
+        let failure = Failure::usage("the options do not say what the secret may be used for");
         return Err(failure.hint("add --builds, --services, --webhooks or --host"));
     }
-    let pipelines = parse_all(&pipelines)?;
+    let pipelines: Vec<PipelineName> = match &id.pipeline {
+        Some(owner) => vec![owner.clone()],
+        None => parse_all(&pipelines)?,
+    };
+    if pipelines.is_empty() {
+        return Err(
+            Failure::usage("the options do not say who may use the secret").hint("add --pipeline")
+        );
+    }
+
+    let services = services || value.env.is_some();
     Ok(Some(SecretScope { pipelines, branches, builds, services, webhooks, hosts }))
+}
+
+/// Warns before a pipeline gets its own secret beside a shared one, which may be the one meant.
+async fn warn_of_shared(context: &Context, client: &Client, id: &SecretId) -> Result<()> {
+    if let Some(pipeline) = &id.pipeline
+        && let [shared] = secret_name::namesakes(client, id).await?.as_slice()
+        && shared.pipeline.is_none()
+    {
+        context.output.warn(format!(
+            "{pipeline} also has the shared secret {shared}; add --shared to change that one"
+        ));
+    }
+    Ok(())
+}
+
+async fn get(client: &Client, id: &SecretId) -> Result<Answer<SecretView>> {
+    let owner = SecretOwner { pipeline: id.pipeline.clone() };
+    Ok(client.send(api::get_secret(id.name.as_str(), &owner)).await?)
 }
 
 async fn set(
     client: &Client,
+    id: &SecretId,
     args: &ValueArgs,
     scope: Option<SecretScope>,
 ) -> Result<Answer<SecretView>> {
@@ -229,7 +295,8 @@ async fn set(
     let value =
         if is_given { Some(STANDARD.encode(read_value(args.file.as_deref())?)) } else { None };
     let request = SetSecret {
-        name: parse(&args.name)?,
+        name: id.name.clone(),
+        pipeline: id.pipeline.clone(),
         environment: parse_optional(args.env.as_ref())?,
         value: None,
         value_base64: value,
@@ -284,17 +351,18 @@ fn without_line_ending(bytes: &[u8]) -> &[u8] {
 async fn rotate(
     context: &Context,
     client: &Client,
+    id: &SecretId,
     args: &ValueArgs,
     following: &FollowArgs,
 ) -> Result<Exit> {
     // A mistyped name or a forgotten environment must not create a new value that nothing uses.
-    let mut answer = client.send(api::get_secret(&args.name)).await?;
+    let mut answer = get(client, id).await?;
     check_rotation(&answer.view, args, following)?;
     if !args.keep_value {
-        answer = set(client, args, None).await?;
+        answer = set(client, id, args, None).await?;
     }
 
-    let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
+    let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {id}"));
     let mut remaining = to_rotate(&answer.view, args, false);
     let mut rollouts = Vec::<Value>::new();
     let mut text = String::new();
@@ -304,7 +372,7 @@ async fn rotate(
             let request = CreateRotation {
                 pipeline: parse(pipeline)?,
                 environment: parse(environment)?,
-                secret: parse(&args.name)?,
+                secret: id.name.clone(),
                 why: Some(why.clone()),
             };
             let mut rotation = client.send(api::create_rotation(&request)).await?;
@@ -345,7 +413,7 @@ async fn rotate(
     .await;
 
     if !remaining.is_empty() {
-        warn_of_remaining(context, args, &remaining);
+        warn_of_remaining(context, id, &remaining);
     }
 
     let remaining: Value = remaining
@@ -354,7 +422,7 @@ async fn rotate(
         .collect();
     let exit = ended.map_err(|failure| failure.with_field("remaining", remaining.clone()))?;
     let text = if text.is_empty() {
-        format!("no release runs with an older version of {}\n", args.name)
+        format!("no release runs with an older version of {id}\n")
     } else {
         text
     };
@@ -365,11 +433,11 @@ async fn rotate(
     Ok(exit)
 }
 
-fn warn_of_remaining(context: &Context, args: &ValueArgs, remaining: &BTreeSet<(&str, &str)>) {
+fn warn_of_remaining(context: &Context, id: &SecretId, remaining: &BTreeSet<(&str, &str)>) {
     // Suggest the command with `--env`. Without it, the command would also roll out
     // environment-specific values.
     let command = |&(_, environment): &(&str, &str)| {
-        format!("`swell secret rotate {} --env {environment} --keep-value`", args.name)
+        format!("`swell secret rotate {id} --env {environment} --keep-value`")
     };
     let commands =
         Vec::from_iter(remaining.iter().map(command).collect::<BTreeSet<_>>()).join(", ");
@@ -386,7 +454,7 @@ fn check_rotation(before: &SecretView, args: &ValueArgs, following: &FollowArgs)
     {
         return Err(Failure::usage(format!(
             "secret {} has no general value, only values for single environments",
-            args.name
+            before.id()
         ))
         .hint("name one with --env"));
     }
@@ -453,7 +521,7 @@ fn outdated(secret: &SecretView) -> BTreeSet<(&str, &str)> {
 fn how_to_roll_out(secret: &SecretView) -> String {
     format!(
         "releases still run with an older version; `swell secret rotate {} --keep-value` rolls the current one out",
-        secret.name
+        secret.id()
     )
 }
 
@@ -478,7 +546,7 @@ fn overview(context: &Context, secrets: &[SecretView]) -> String {
         let environment = entry.environment.clone().unwrap_or_else(|| "-".to_owned());
         let age = human::ago(current.created_at, context.now_ms());
         Some([
-            secret.name.clone(),
+            secret.id(),
             environment,
             current.number.to_string(),
             age,
@@ -502,8 +570,11 @@ fn history(context: &Context, secret: &SecretView) -> String {
                 (_, None) => "former",
                 (_, Some(_)) => "revoked",
             };
-            let usages =
-                secret.usages.iter().flatten().filter(|usage| usage.version == version.number);
+            let usages = secret
+                .usages
+                .iter()
+                .flatten()
+                .filter(|usage| usage.version == Some(version.number));
             rows.push([
                 version.number.to_string(),
                 entry.environment.clone().unwrap_or_else(|| "-".to_owned()),

@@ -31,6 +31,9 @@ fn secret(pipelines: &[&str], outdated: bool) -> Reply {
 fn rotating(seen: &Seen, users: &[&str]) -> Reply {
     match seen.path.as_str() {
         "/v1/secrets/db" => secret(users, false),
+        "/v1/secrets" if seen.method == "GET" => {
+            Reply::Json(200, json!({ "items": [{ "name": "db" }], "next": null }))
+        }
         "/v1/secrets" => secret(&["billing", "shop"], true),
         "/v1/rotations" => {
             Reply::Json(200, json!({ "rollout": { "id": "r7", "state": "deploying" } }))

@@ -76,6 +76,8 @@ pub fn fine(seen: &Seen) -> Reply {
         }
         (_, ["v1", "cluster", "signing-key"]) => json!({ "public_key": "PEM\n" }),
         (_, ["v1", "cluster", "seal-key"]) => json!({ "seal_key": "00" }),
+        ("GET", ["v1", "people"]) => one("ada"),
+        (_, ["v1", "identity-provider" | "logins" | "people", ..]) => json!({}),
         ("GET", ["v1", "secrets"]) => one("db"),
         (_, ["v1", "secrets", ..]) => {
             let usage =
@@ -378,6 +380,12 @@ const RUNS: &[&[&str]] = &[
     &["backup", "rehearse", "backup", "--key", "key"],
     &["backup", "restore", "backup", "--key", "key", "--dry-run"],
     &["login", "--token-file", "@/token"],
+    &["logout"],
+    &["sso", "set", "--issuer", "https://id.example", "--client-id", "swell"],
+    &["sso", "show"],
+    &["sso", "rm", "--yes"],
+    &["person", "ls"],
+    &["person", "rm", "ada", "--yes"],
     &["whoami"],
     &["doctor"],
     &["config", "show", "--origin"],

@@ -6,8 +6,8 @@ use crate::request::Request;
 use swell_api::{
     access::{
         secret::{
-            RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretView,
-            SetSecret,
+            RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretFilter,
+            SecretOwner, SecretView, SetSecret,
         },
         token::{
             NewJoinToken, NewToken, Renewal, SignInLinkView, TokenFilter, TokenView, WhoamiView,
@@ -23,8 +23,8 @@ pub fn create_join_token(body: &NewJoinToken) -> Request<TokenView> {
 }
 
 /// Lists secrets by name, without their values.
-pub fn list_secrets() -> Request<Page<SecretView>> {
-    Request::get("/v1/secrets", &[])
+pub fn list_secrets(query: &SecretFilter) -> Request<Page<SecretView>> {
+    Request::get("/v1/secrets", &[]).query(query)
 }
 
 /// Creates or changes a secret.
@@ -33,8 +33,8 @@ pub fn set_secret(body: &SetSecret) -> Request<SecretView> {
 }
 
 /// Shows the versions of a secret and the releases that run with them.
-pub fn get_secret(name: &str) -> Request<SecretView> {
-    Request::get("/v1/secrets/{name}", &[name])
+pub fn get_secret(name: &str, query: &SecretOwner) -> Request<SecretView> {
+    Request::get("/v1/secrets/{name}", &[name]).query(query)
 }
 
 /// Destroys all versions of a secret.

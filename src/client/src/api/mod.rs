@@ -10,6 +10,7 @@ mod cluster;
 mod domains;
 mod environments;
 mod fleet;
+mod people;
 mod pipelines;
 mod releases;
 mod rollouts;
@@ -46,6 +47,10 @@ pub use fleet::{
     get_target, list_certificates, list_gateways, list_runners, list_targets, relabel_target,
     remove_certificate, remove_gateway, remove_runner, remove_target, rename_target,
     request_certificate, uncordon_target,
+};
+pub use people::{
+    begin_login, end_login, get_identity_provider, get_sign_in_options, list_people, redeem_login,
+    remove_identity_provider, remove_person, set_identity_provider,
 };
 pub use pipelines::{
     change_flag, create_pipeline, create_repository, edit_pipeline, edit_repository, get_pipeline,

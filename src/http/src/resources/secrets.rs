@@ -7,70 +7,86 @@ use hyper::StatusCode;
 
 use crate::{
     app::{Answer, App},
-    auth::caller::Caller,
+    auth::{caller::Caller, rights::CallerRights},
     input::{At, Body, Guards, Params},
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::{
-    access::secret::{
-        RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretView, SetSecret,
-    },
-    page::Listing,
+use swell_api::access::secret::{
+    RemoveSecret, RevealSecret, RevealedSecretView, RevokeSecretVersion, SecretFilter, SecretOwner,
+    SecretView, SetSecret,
 };
 use swell_integrations::vault::VaultError;
 use swell_records::{
+    rejection::Rejection,
     secret::{NewVersion, Scope, Secret, SecretAction},
-    tables::{Key, key},
+    tables::Key,
 };
-use swell_rules::secret::access;
+use swell_rules::{
+    access::{Permission, Resource, Rights, Visible},
+    authorization,
+    secret::access,
+};
 use swell_values::{
     ids::SecretName,
-    secret::{SecretValue, VALUE_BYTES_MAX},
+    secret::{SecretId, SecretValue, VALUE_BYTES_MAX},
+    subject::Subject,
 };
-use swell_views::secret::secret_view;
+use swell_views::secret::{secret_view, visible_part};
 use swell_wire::interfaces::SecretError;
 
-/// Lists secrets by name, without their values.
+/// Lists the secrets of pipelines and then the shared ones, without their values.
 #[utoipa::path(
     get, path = "/v1/secrets", operation_id = "listSecrets", tag = "secrets",
-    params(Listing), responses((status = OK, body = Page<SecretView>)),
+    params(SecretFilter), responses((status = OK, body = Page<SecretView>)),
 )]
 pub async fn list(
     State(app): State<App>,
-    Params(query): Params<Listing>,
+    CallerRights(rights): CallerRights,
+    Params(query): Params<SecretFilter>,
 ) -> Result<Json<Page<SecretView>>, Problem> {
     let limit = page::limit(query.limit)?;
-    let after: Option<SecretName> = page::cursor(&query.cursor)?;
+    let after: Option<SecretId> = page::cursor(&query.cursor)?;
     app.read(move |view| {
-        let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
-        let (secrets, last) =
-            page::collect(view, scan, limit, |secret: &Secret| !secret.entries.is_empty())?;
-        let items = secrets.into_iter().map(|secret| secret_view(secret, None)).collect();
-        Ok(Json(Page {
-            items,
-            next: last.map(|last| last.name.to_string()),
-            as_of: view.applied(),
-        }))
+        let visible = rights.visible(view)?;
+        let scan = page::scan(Key::all(), after.as_ref().map(Secret::key_of));
+        let (secrets, last) = page::collect_visible(view, scan, limit, |secret: &Secret| {
+            Ok(visible_part(secret, &visible).is_some_and(|part| is_wanted(&part, &query)))
+        })?;
+        let parts = secrets.iter().filter_map(|secret| visible_part(secret, &visible));
+        let items = parts.map(|part| secret_view(part, None)).collect();
+        Ok(Json(Page { items, next: last.map(|last| last.id.to_string()), as_of: view.applied() }))
     })
     .await
+}
+
+fn is_wanted(secret: &Secret, filter: &SecretFilter) -> bool {
+    let is_of_pipeline = filter.pipeline.as_ref().is_none_or(|pipeline| {
+        secret.id.pipeline.as_ref() == Some(pipeline)
+            || secret.entries.iter().any(|entry| entry.scope.pipelines.contains(pipeline))
+    });
+    is_of_pipeline && filter.name.as_ref().is_none_or(|name| *name == secret.id.name)
 }
 
 /// Shows the versions of a secret and the releases that run with them.
 #[utoipa::path(
     get, path = "/v1/secrets/{name}", operation_id = "getSecret", tag = "secrets",
-    params(("name" = String, Path)), responses((status = OK, body = SecretView)),
+    params(("name" = String, Path), SecretOwner), responses((status = OK, body = SecretView)),
 )]
 pub async fn get(
     State(app): State<App>,
+    CallerRights(rights): CallerRights,
     At(name): At<SecretName>,
+    Params(SecretOwner { pipeline }): Params<SecretOwner>,
 ) -> Result<Answer<SecretView>, Problem> {
-    shown(&app, name).await
+    let visible = app.read(move |view| Ok(rights.visible(view)?)).await?;
+    shown(&app, SecretId { name, pipeline }, visible).await
 }
 
-async fn shown(app: &App, name: SecretName) -> Result<Answer<SecretView>, Problem> {
+async fn shown(app: &App, id: SecretId, visible: Visible) -> Result<Answer<SecretView>, Problem> {
     app.read(move |view| {
-        let secret = access::existing(view, &name)?;
+        let secret = visible_part(&access::existing(view, &id)?, &visible);
+        let secret = secret.ok_or(Rejection::NotFound(Subject::Secret(id)))?;
         let usages = access::usages(view, &secret)?;
         let revision = secret.revision;
         Ok(Answer::read(view, secret_view(secret, Some(usages)), Some(revision)))
@@ -78,7 +94,8 @@ async fn shown(app: &App, name: SecretName) -> Result<Answer<SecretView>, Proble
     .await
 }
 
-/// Creates or changes a secret. Running releases keep the versions that they have.
+/// Creates or changes a secret. Running releases keep the versions that they have. Only
+/// administrators set shared secrets, or refer to Vault.
 #[utoipa::path(
     post, path = "/v1/secrets", operation_id = "setSecret", tag = "secrets",
     request_body = SetSecret, responses((status = CREATED, body = SecretView)),
@@ -91,17 +108,31 @@ pub async fn set(
 ) -> Result<Answer<SecretView>, Problem> {
     guards.fingerprint = guards.fingerprint.map(|digest| app.secrets.blind(digest));
     let scope = wanted.scope.take().map(Scope::from).map(Box::new);
+    if wanted.vault.is_some() {
+        // Vault's errors would reveal its contents, so this cannot wait for the command's check.
+        app.read_here(|view| {
+            Ok(Rights::load(view, &caller.0)?.check(
+                view,
+                Permission::Administer,
+                &Resource::Site,
+            )?)
+        })?;
+    }
     let version = new_version(&app, &wanted).await?;
-    let SetSecret { name, environment, why, .. } = wanted;
+
+    let SetSecret { name, pipeline, environment, why, .. } = wanted;
+    let query = pipeline.as_ref().map(|pipeline| format!("?pipeline={pipeline}"));
+    let location = format!("/v1/secrets/{name}{}", query.unwrap_or_default());
+    let id = SecretId { name, pipeline };
     let outcome = app
         .propose(
             caller,
             guards,
-            SecretAction::Set { name: name.clone(), environment, version, scope, why },
+            SecretAction::Set { id: id.clone(), environment, version, scope, why },
         )
         .await?;
-    let location = format!("/v1/secrets/{name}");
-    Ok(shown(&app, name).await?.after(&outcome).created(location))
+
+    Ok(shown(&app, id, Visible::ALL).await?.after(&outcome).created(location))
 }
 
 async fn new_version(app: &App, wanted: &SetSecret) -> Result<Option<NewVersion>, Problem> {
@@ -151,11 +182,17 @@ pub async fn reveal(
     caller: Caller,
     guards: Guards,
     At(name): At<SecretName>,
-    Body(RevealSecret { environment, version, why }): Body<RevealSecret>,
+    Body(RevealSecret { pipeline, environment, version, why }): Body<RevealSecret>,
 ) -> Result<Json<RevealedSecretView>, Problem> {
+    let id = SecretId { name, pipeline };
+    let by = caller.0.clone();
     let granted = app
         .read_latest(move |view| {
-            Ok(access::for_administrator(view, &name, environment.as_ref(), version)?)
+            // Check first, so that no error describes a secret that the caller may not reveal.
+            let any_read =
+                SecretAction::RecordRead { id: id.clone(), version: 0, user: None, why: None };
+            authorization::check(view, &by, &any_read.into())?;
+            Ok(access::for_owner(view, &id, environment.as_ref(), version)?)
         })
         .await?;
     let value = app.secrets.value(&granted).await?;
@@ -167,7 +204,7 @@ pub async fn reveal(
     app.propose(
         caller,
         guards,
-        SecretAction::RecordRead { name: granted.name, version, user: None, why },
+        SecretAction::RecordRead { id: granted.id, version, user: None, why },
     )
     .await?;
     Ok(Json(RevealedSecretView { version, value_base64: STANDARD.encode(value.0) }))
@@ -184,12 +221,12 @@ pub async fn revoke(
     caller: Caller,
     guards: Guards,
     At(name): At<SecretName>,
-    Body(RevokeSecretVersion { version, why }): Body<RevokeSecretVersion>,
+    Body(RevokeSecretVersion { pipeline, version, why }): Body<RevokeSecretVersion>,
 ) -> Result<Answer<SecretView>, Problem> {
-    let outcome = app
-        .propose(caller, guards, SecretAction::Revoke { name: name.clone(), version, why })
-        .await?;
-    Ok(shown(&app, name).await?.after(&outcome))
+    let id = SecretId { name, pipeline };
+    let outcome =
+        app.propose(caller, guards, SecretAction::Revoke { id: id.clone(), version, why }).await?;
+    Ok(shown(&app, id, Visible::ALL).await?.after(&outcome))
 }
 
 /// Destroys all versions of a secret.
@@ -202,12 +239,16 @@ pub async fn remove(
     caller: Caller,
     guards: Guards,
     At(name): At<SecretName>,
-    Params(RemoveSecret { environment, force }): Params<RemoveSecret>,
+    Params(RemoveSecret { pipeline, environment, force }): Params<RemoveSecret>,
 ) -> Result<StatusCode, Problem> {
     app.propose(
         caller,
         guards,
-        SecretAction::Remove { name, environment, force: force.unwrap_or_default() },
+        SecretAction::Remove {
+            id: SecretId { name, pipeline },
+            environment,
+            force: force.unwrap_or_default(),
+        },
     )
     .await?;
     Ok(StatusCode::NO_CONTENT)

@@ -30,6 +30,7 @@ use swell_api::access::{
 };
 use swell_integrations::oidc::Flow;
 use swell_records::{
+    authority::Authority,
     person::{ConfirmedLogin, IdentityProvider, PersonAction},
     tables::ReadTables as _,
     token::Token,
@@ -44,7 +45,10 @@ use swell_values::digest::Digest;
 )]
 pub async fn options(State(app): State<App>) -> Result<Json<SignInOptionsView>, Problem> {
     app.read_here(|view| {
-        Ok(Json(SignInOptionsView { sso: IdentityProvider::get(view)?.is_some() }))
+        Ok(Json(SignInOptionsView {
+            sso: IdentityProvider::get(view)?.is_some(),
+            ca: Authority::read(view)?.map(|authority| authority.root),
+        }))
     })
 }
 

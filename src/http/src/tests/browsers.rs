@@ -145,8 +145,13 @@ async fn link_signs_in_once_and_no_session_makes_one() {
 fn pass_opens_only_before_its_end_and_in_its_cluster() {
     let [ours, theirs] =
         ["07", "08"].map(|byte| swell_security::SealKey::from_hex(&byte.repeat(32)).unwrap());
-    let pass =
-        Pass { token: Digest::of(b"token"), key: Digest::of(b"key"), expires_at: Timestamp(1000) };
+    let pass = Pass {
+        token: Digest::of(b"token"),
+        key: Digest::of(b"key"),
+        expires_at: Timestamp(1000),
+        begun_at: Timestamp(1),
+        owns_token: false,
+    };
     let sealed = pass.seal(&ours, PassKind::Link).unwrap();
     let opens =
         |seal_key, now| Pass::open(&sealed, seal_key, PassKind::Link, Timestamp(now)).is_some();

@@ -20,6 +20,7 @@
   import Labels from "../../components/Labels.svelte";
   import { bytes, number } from "../../text/format";
   import Certificates from "./Certificates.svelte";
+  import People from "./People.svelte";
   import Servers from "./Servers.svelte";
 
   const [runnerPaging, queuePaging, gatewayPaging] = [new Paging(), new Paging(), new Paging()];
@@ -128,4 +129,5 @@
 
   <Domains />
   <Certificates />
+  <People />
 </Page>

@@ -22,7 +22,7 @@
   const secrets = query(() => api.GET("/v1/secrets", { params: { query: { limit: 25, cursor: paging.cursor } } }), {
     on: about("secret/"),
   });
-  let opened = $state<string>();
+  let opened = $state<{ name: string; pipeline?: string }>();
 </script>
 
 <Page title="Secrets">
@@ -31,13 +31,17 @@
     <Loaded query={secrets}>
       {#snippet children({ items, next })}
         {#if items.length > 0}
-          <Table label="Secrets" columns={["Name", "Environment", "Pipelines", "Used for", "Version", "Last set", "Actions"]}>
-            {#each items as { name, entries } (name)}
+          <Table label="Secrets" columns={["Name", "Environment", "Pipeline", "Used for", "Version", "Last set", "Actions"]}>
+            {#each items as { name, pipeline, entries } (`${pipeline ?? ""}/${name}`)}
               {#each entries as { environment, scope, versions: [current] } (environment)}
                 <tr>
                   <th scope="row" class="mono">{name}</th>
                   <td class={{ muted: !environment }}>{environment ?? "Any"}</td>
-                  <td><span class="clamp">{scope.pipelines?.join(", ") || "None"}</span></td>
+                  <td>
+                    <span class="clamp">
+                      {pipeline ?? (scope.pipelines?.length ? `Shared with ${scope.pipelines.join(", ")}` : "None")}
+                    </span>
+                  </td>
                   <td>
                     <span class="row wrap">
                       {#each uses.filter((use) => scope[use]) as use (use)}<span class="tag">{use}</span>{/each}
@@ -47,7 +51,11 @@
                   </td>
                   <td class="nowrap">
                     {#if current}
-                      <button class="link" aria-label="v{current.number}: versions of {name}" onclick={() => (opened = name)}>
+                      <button
+                        class="link"
+                        aria-label="v{current.number}: versions of {name}"
+                        onclick={() => (opened = { name, pipeline: pipeline ?? undefined })}
+                      >
                         v{current.number}
                       </button>
                     {/if}
@@ -55,7 +63,7 @@
                   <td class="muted nowrap">
                     {#if current}<Time at={current.created_at} /> by {who(current.by)}{/if}
                   </td>
-                  <td class="end"><ActionButton action={reveal(name, environment)} small /></td>
+                  <td class="end"><ActionButton action={reveal(name, pipeline, environment)} small /></td>
                 </tr>
               {/each}
             {/each}
@@ -80,4 +88,4 @@
   {/if}
 </Page>
 
-{#if opened}<Versions name={opened} close={() => (opened = undefined)} />{/if}
+{#if opened}<Versions {...opened} close={() => (opened = undefined)} />{/if}

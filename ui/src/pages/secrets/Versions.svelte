@@ -9,9 +9,9 @@
   import { to } from "../../shell/router.svelte";
   import { who } from "../../text/format";
 
-  let { name, close }: { name: string; close: () => void } = $props();
+  let { name, pipeline, close }: { name: string; pipeline?: string; close: () => void } = $props();
 
-  const secret = query(() => api.GET("/v1/secrets/{name}", { params: { path: { name } } }));
+  const secret = query(() => api.GET("/v1/secrets/{name}", { params: { path: { name }, query: { pipeline } } }));
 </script>
 
 <Dialog title="Versions of {name}" {close}>

@@ -40,6 +40,7 @@ impl Resource {
             Subject::Repository(name) => Some(Self::Repository(name.clone())),
             Subject::Pipeline(name) => Some(Self::Pipeline(name.clone())),
             Subject::Release(id) => Some(Self::Pipeline(id.pipeline.clone())),
+            Subject::Secret(id) => id.pipeline.clone().map(Self::Pipeline),
             Subject::Image(name) => Some(Self::Image(name.clone())),
             Subject::Build(id) => {
                 tables.get::<Build>(&key(id.0))?.map(|build| Self::Pipeline(build.pipeline))
@@ -59,7 +60,7 @@ impl Resource {
             Subject::Archive
             | Subject::Scheduler
             | Subject::Token(_)
-            | Subject::Secret(_)
+            | Subject::Person(_)
             | Subject::Certificate(_)
             | Subject::Domain(_) => None,
         })

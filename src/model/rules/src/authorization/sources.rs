@@ -7,8 +7,9 @@ use swell_records::{
         Pipeline, PipelineAction, PipelineEdit, Source, SourceAccessEdit,
         scheduling::SchedulingEdit,
     },
+    rejection::Rejection,
     repository::RepositoryAction,
-    secret::{Content, SecretAction},
+    secret::{Content, NewVersion, SecretAction},
     tables::{ReadTables, key},
     team::{Owned, Team, TeamRejection},
     trigger::{Trigger, TriggerAction},
@@ -170,31 +171,33 @@ impl<T: ReadTables> Proposer<'_, T> {
     pub(super) fn secret(&self, action: &SecretAction) -> Checked {
         match action {
             SecretAction::RecordRead { user: Some(_), .. } => self.reports(),
-            SecretAction::RecordRead { user: None, .. } => self.administers(),
-            SecretAction::Set { id, environment, version, .. } => {
-                self.may_manage_secret(id, environment.as_ref())?;
-
-                // Servers read a reference with the site's token, which reaches every team's paths.
-                let content = version.as_ref().map(|version| &version.content);
-                if matches!(content, None | Some(Content::Sealed(_))) {
-                    Ok(())
-                } else {
-                    self.administers()
-                }
+            // The servers' token for Vault can read the values of all teams.
+            SecretAction::Set {
+                version: Some(NewVersion { content: Content::Vault(_), .. }),
+                ..
+            } => self.administers(),
+            SecretAction::Set { id, environment, .. }
+            | SecretAction::Remove { id, environment, .. } => {
+                self.manages_secret(id, environment.as_ref())
             }
-            SecretAction::Remove { id, environment, .. } => {
-                self.may_manage_secret(id, environment.as_ref())
+            SecretAction::RecordRead { id, user: None, .. } | SecretAction::Revoke { id, .. } => {
+                self.manages_secret(id, None)
             }
-            SecretAction::Revoke { id, .. } => self.may_manage_secret(id, None),
         }
     }
 
-    fn may_manage_secret(&self, id: &SecretId, environment: Option<&EnvironmentName>) -> Checked {
+    fn manages_secret(&self, id: &SecretId, environment: Option<&EnvironmentName>) -> Checked {
         let Some(pipeline) = &id.pipeline else { return self.administers() };
         match environment {
-            Some(environment) => self.may_in(Permission::ManageSecrets, environment, pipeline),
-            None => self.may_on(Permission::ManageSecrets, pipeline),
+            Some(environment) => self.may_in(Permission::ManageSecrets, environment, pipeline)?,
+            None => self.may_on(Permission::ManageSecrets, pipeline)?,
         }
+
+        // Only administrators set secrets in advance, because that reserves the pipeline's name.
+        if self.tables.get::<Pipeline>(&key(pipeline.as_str()))?.is_none() {
+            return Err(Rejection::NotFound(Subject::Pipeline(pipeline.clone())).into());
+        }
+        Ok(())
     }
 
     fn may_on(&self, permission: Permission, pipeline: &PipelineName) -> Checked {

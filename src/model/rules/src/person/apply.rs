@@ -8,6 +8,7 @@ use swell_records::{
     },
     rejection::{Rejection, RuleError},
     tables::{Record as _, Tables},
+    team::{Grant, Grantee},
     token::{BrowserSession, Credential, Token},
 };
 use swell_values::{digest::Digest, ids::TokenId, subject::Subject, units::Millis};
@@ -142,7 +143,9 @@ fn remove<T: Tables>(
     let subject = Subject::Person(name.to_owned());
     let person = Person::get(context.tables, name)?;
     names::release(context, person.ok_or_else(|| Rejection::NotFound(subject.clone()))?)?;
-    // GRANTS
+    for grant in Grant::held_by(context.tables, &Grantee::Person(name.to_owned()))? {
+        crate::team::members::revoke(context, &grant.grantee, &grant.scope, Some(grant.role))?;
+    }
 
     context.event(subject.clone(), EventKind::PersonRemoved).why_given(why);
     Ok(subject)

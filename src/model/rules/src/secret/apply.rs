@@ -37,11 +37,12 @@ pub(crate) fn apply<T: Tables>(
             let mut secret = context.tables.get(&Secret::key_of(id))?.unwrap_or_else(new);
             let place =
                 find_or_add_entry(context, &mut secret, environment.as_ref(), version.is_some())?;
+            let default = default_scope(id, &secret.entries[place]);
             if let Some(version) = version {
                 check_room(context, id)?;
                 add_version(context, &mut secret, place, version, why.as_ref())?;
             }
-            if let Some(scope) = scope {
+            if let Some(scope) = scope.as_deref().or(default.as_ref()) {
                 let running = usages(context.tables, &secret)?;
                 set_scope(context, id, &mut secret.entries[place], scope, why.as_ref())?;
                 check_still_allowed(context.tables, &secret, running)?;
@@ -130,6 +131,13 @@ fn find_or_add_entry<T: Tables>(
     };
     secret.entries.push(Entry { environment: environment.cloned(), scope, versions: Vec::new() });
     Ok(secret.entries.len() - 1)
+}
+
+/// The scope for a pipeline's own value that has none yet: the services of that pipeline.
+fn default_scope(id: &SecretId, entry: &Entry) -> Option<Scope> {
+    let pipelines = [id.pipeline.clone()?].into();
+    let is_new = entry.versions.is_empty() && entry.scope.pipelines.is_empty();
+    is_new.then_some(Scope { pipelines, services: true, ..Scope::default() })
 }
 
 fn add_version<T: Tables>(

@@ -1,6 +1,7 @@
 //! Tests, driven through commands, of who gets which version of a secret.
 
 mod branches;
+mod ownership;
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{

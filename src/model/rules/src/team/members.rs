@@ -56,7 +56,7 @@ pub(super) fn grant<T: Tables>(
     Ok(grant.scope.subject())
 }
 
-pub(super) fn revoke<T: Tables>(
+pub(crate) fn revoke<T: Tables>(
     context: &mut Context<'_, T>,
     grantee: &Grantee,
     scope: &Scope,

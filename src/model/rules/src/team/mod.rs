@@ -1,4 +1,4 @@
 //! The rules for teams, their grants and their service accounts.
 
 pub mod apply;
-mod members;
+pub(crate) mod members;
