@@ -65,9 +65,9 @@ pub use releases::{
 };
 pub use rollouts::{
     abort_rollout, approve_rollout, create_plan, create_reconfiguration, create_restart,
-    create_rollback, create_rollout, create_rotation, get_rollout, get_rollout_preview,
-    get_rollout_review, get_rollout_spread, list_rollouts, override_freeze, pause_rollout,
-    promote_rollout, resume_rollout,
+    create_rollback, create_rollout, create_rotation, get_rollout, get_rollout_errors,
+    get_rollout_preview, get_rollout_review, get_rollout_spread, list_rollouts, override_freeze,
+    pause_rollout, promote_rollout, resume_rollout,
 };
 pub use status::{
     get_conditions, get_explanation, get_leftovers, get_overview, list_events, verify_audit_chain,

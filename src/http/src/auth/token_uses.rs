@@ -16,14 +16,14 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::auth::peer::Peer;
 use swell_raft::{FeedItem, Node};
 use swell_records::{
-    event::EventKind,
+    event::{Event, EventKind},
     tables::{ReadTables, TablesError, key},
     token::{BrowserSession, Token, TokenAction},
 };
 use swell_rules::token::holder::limit_to_holder;
 use swell_values::{
     ids::TokenId,
-    principal::{Principal, Role},
+    principal::Principal,
     subject::Subject,
     units::{Millis, Timestamp},
 };
@@ -51,8 +51,8 @@ struct Uses {
     next_number: u64,
     /// Uses by token and use number.
     by_token: BTreeMap<(TokenId, u64), Use>,
-    /// The uses by people, which a change of a person or of the provider can end.
-    of_people: BTreeSet<(TokenId, u64)>,
+    /// The uses by people, each with the subject of the events about its person.
+    of_people: BTreeMap<(TokenId, u64), Subject>,
     by_due: BTreeSet<(Timestamp, TokenId, u64)>,
     /// Sessions and streams by use number. They are cut if the majority is lost.
     needing_majority: BTreeMap<u64, Weak<Peer>>,
@@ -67,14 +67,14 @@ struct Use {
 
 /// What a request was admitted as. It is cut when that no longer holds.
 pub struct Admission {
-    pub role: Role,
+    pub sender: Principal,
     pub session: Option<BrowserSession>,
 }
 
 impl Admission {
     fn holds_for(&self, token: &Token) -> bool {
         let is_signed_out = self.session.is_some_and(|own| token.ended_sessions.contains(&own));
-        self.role == token.grant.role && !is_signed_out
+        self.sender.role == token.grant.role && !is_signed_out
     }
 }
 
@@ -105,8 +105,8 @@ impl TokenUses {
         let mut uses = lock(&self.uses);
         uses.next_number += 1;
         let number = uses.next_number;
-        if admission.role.is_person() {
-            uses.of_people.insert((token, number));
+        if admission.sender.role.is_person() {
+            uses.of_people.insert((token, number), Subject::Person(admission.sender.name.clone()));
         }
         let begun = Use { due: Timestamp(0), admission, peer: Arc::downgrade(peer) };
         uses.by_token.insert((token, number), begun);
@@ -145,13 +145,7 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
                     due.extend(lock(&uses).by_token.keys().map(|(token, _)| *token))
                 }
                 FeedItem::Applied(batch) => {
-                    if batch.events.iter().any(|event| may_end_access(event.kind)) {
-                        due.extend(lock(&uses).of_people.iter().map(|(token, _)| *token));
-                    }
-                    due.extend(batch.events.iter().filter_map(|event| match event.subject {
-                        Subject::Token(token) => Some(token),
-                        _ => None,
-                    }))
+                    due.extend(batch.events.iter().flat_map(|event| affected_by(event, &uses)))
                 }
             }
         }
@@ -171,18 +165,20 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
     }
 }
 
-/// Whether an event can end a person's use without naming its token.
-fn may_end_access(kind: EventKind) -> bool {
-    use EventKind::*;
-    // A sign-in can displace the person's oldest one.
-    matches!(
-        kind,
-        ClusterSsoEdited
-            | PersonSignedIn
-            | PersonSignedOut
-            | PersonGroupsChanged
-            | PersonAccessEnded
-    )
+/// The tokens that `event` may have ended or changed.
+fn affected_by(event: &Event, uses: &Mutex<Uses>) -> Vec<TokenId> {
+    let is_about_everyone = event.kind == EventKind::ClusterSsoEdited;
+    match event.subject {
+        Subject::Token(token) => return vec![token],
+        Subject::Person(_) => {}
+        _ if is_about_everyone => {}
+        _ => return Vec::new(),
+    }
+
+    let uses = lock(uses);
+    let affected =
+        uses.of_people.iter().filter(|(_, person)| is_about_everyone || **person == event.subject);
+    affected.map(|((token, _), _)| *token).collect()
 }
 
 /// Reads a token as its holder may use it at `now`.

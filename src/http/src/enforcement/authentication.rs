@@ -233,7 +233,7 @@ impl Authenticated {
             let pass =
                 browser::session_pass(request.headers(), request.uri(), seal_key, app.node.now());
             let session = pass.ok().flatten().map(|pass| pass.session());
-            let admission = Admission { role: sender.role, session };
+            let admission = Admission { sender: sender.clone(), session };
             (
                 app.token_uses.begin(token, admission, peer, rule.class.needs_majority()),
                 Arc::clone(peer),

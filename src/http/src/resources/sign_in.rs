@@ -1,7 +1,7 @@
 //! `/v1/sign-in-links` and `/v1/browser-sessions`: how a browser gets a session for a person's
 //! token.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use axum::{
     Extension, Json,
@@ -22,6 +22,7 @@ use crate::{
     },
     enforcement::authentication::{prove, token_of},
     input::Body,
+    limits::request_classes::RequestClass,
     problem::Problem,
 };
 use swell_api::{
@@ -236,24 +237,28 @@ pub async fn delete_session(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let pass = browser::session_pass(&headers, &uri, app.secrets.seal_key(), app.node.now());
-    if let Ok(Some(pass)) = pass {
-        end_session(&app, &peer, &pass).await?;
+    if let Ok(Some(pass)) = pass
+        && let Some(token) = token_of_open_session(&app, &pass).await?
+    {
+        // Without a quota, any token could fill the log by signing in and out.
+        let holder = token.grant.holder();
+        if let Err(exceeded) = app.quotas.admit(Some(&holder), RequestClass::Hook, Instant::now()) {
+            return Ok(exceeded.answer(Some(&holder)));
+        }
+
+        let session = if pass.owns_token { None } else { Some(pass.session()) };
+        propose_for(&app, &peer, token.hash, PersonAction::SignOut { token: token.id(), session })
+            .await?;
     }
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, browser::cookie(&headers, &uri, "", 0))])
         .into_response())
 }
 
-async fn end_session(app: &App, peer: &Peer, pass: &Pass) -> Result<(), Problem> {
+/// The token of `pass`. None if the session has already ended.
+async fn token_of_open_session(app: &App, pass: &Pass) -> Result<Option<Token>, Problem> {
     app.token_freshness.wait(&app.node).await?;
-    let Some(token) = app.read_here(|view| Ok(Token::find(view, &pass.token)?))? else {
-        return Ok(());
-    };
-    if token.is_revoked || token.ended_sessions.contains(&pass.session()) {
-        return Ok(());
-    }
-
-    let session = if pass.owns_token { None } else { Some(pass.session()) };
-    propose_for(app, peer, token.hash, PersonAction::SignOut { token: token.id(), session }).await
+    let token = app.read_here(|view| Ok(Token::find(view, &pass.token)?))?;
+    Ok(token.filter(|token| !token.is_revoked && !token.ended_sessions.contains(&pass.session())))
 }
 
 /// Proposes an action on behalf of a verified sender, so that its events have the sender's address

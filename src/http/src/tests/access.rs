@@ -33,8 +33,11 @@ fn concrete(path: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn request_without_valid_token_is_refused_except_for_health_document_and_page() {
     let server = browsers::with_page().await;
-    // The sign-in has its credential in the body, and is tested separately.
-    for rule in rules().into_iter().filter(|rule| rule.path != "/v1/browser-sessions") {
+    for rule in rules() {
+        // The steps of a sign-in have their credential in the body, and are tested separately.
+        if rule.needs == Needs::Nothing && rule.class == crate::RequestClass::Hook {
+            continue;
+        }
         let method = rule.method.clone();
         for token in [None, Some("swell_admin_0000"), Some("")] {
             let request = server

@@ -5,6 +5,7 @@ use swell_rules::identity::testing;
 
 use super::*;
 use swell_records::domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site};
+use swell_records::person::{Claims, IdentityProvider, PersonAction};
 use swell_records::team::{TeamAction, TeamRole};
 
 pub(super) const COMMANDS: &[(&str, Prepare)] = &[
@@ -141,6 +142,19 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
             why: None,
         }
         .into()
+    }),
+    ("person sign-in", |world, _| {
+        let provider = Box::new(IdentityProvider::new("https://id.example", "swell"));
+        let claims = Box::new(Claims {
+            issuer: provider.issuer.clone(),
+            subject: "1".into(),
+            name: "lin".into(),
+            is_name_verified: None,
+            groups: Default::default(),
+        });
+        world.ok(PersonAction::SetProvider { provider: Some(provider) });
+        PersonAction::SignIn { claims, refresh_token: Some(vec![1]), token: Default::default() }
+            .into()
     }),
     ("identity join", |world, _| {
         world.ok(testing::join_token(1, Role::Agent, testing::uses(1)));
