@@ -65,15 +65,21 @@ pub(crate) fn quarantined_original<T: ReadTables>(
     Ok(None)
 }
 
-/// Rejects a rollback to a copy of the stable release, unless it ends a running rollout.
+/// Rejects a rollback to a copy of the stable release, unless it ends a running rollout or returns
+/// to warm instances, which may be in a better state.
 pub(crate) fn check_rollback<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     release: &Release,
 ) -> Result<(), RuleError> {
     let Some(stable) = deployment.stable.clone() else { return Ok(()) };
+    let is_warm = deployment.split.as_ref().is_some_and(|split| split.old == release.id);
+    if is_warm || deployment.rollout.is_some() {
+        return Ok(());
+    }
+
     let content = expected_content(tables, deployment, release)?;
-    if deployment.rollout.is_none() && content.is_of(tables, &stable, &deployment.environment)? {
+    if content.is_of(tables, &stable, &deployment.environment)? {
         let release = release.id.clone();
         return Err(ProtectionRejection::RollbackToCopy { release, stable }.into());
     }
