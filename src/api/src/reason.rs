@@ -188,6 +188,13 @@ pub fn block(reason: &BlockReason) -> String {
     match reason {
         BlockReason::Rollout(id) => format!("rollout {id} is at work in this environment"),
         BlockReason::Restart => "targets are restarting in this environment".to_owned(),
+        BlockReason::Recheck { rollout, is_held: false } => {
+            format!("the release of {rollout} is being compared with the old one")
+        }
+        BlockReason::Recheck { rollout, is_held: true } => format!(
+            "half of the users stay on the release before {rollout}; \
+             decide with `swell rollback` or `swell promote {rollout}`"
+        ),
         BlockReason::Window { name, until } => {
             format!("the environment is in its freeze window {name} until {}", utc_text(until.0))
         }

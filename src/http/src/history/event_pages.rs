@@ -248,15 +248,24 @@ async fn earlier(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use swell_records::tables::MemoryTables;
+    use swell_values::principal::Principal;
 
     #[test]
     fn audit_of_the_cluster_or_of_many_subjects_is_read_from_its_own_index() {
         let is_from_audit = |subject| {
             let filter = SubjectFilter::parse(Some(subject)).ok()?;
-            Some(matches!(
-                Selection { filter, only: Some(Only::Audit), ..Selection::default() }.index(),
-                Wanted::Audited
-            ))
+            let rights = Rights::load(&MemoryTables::new(), &Principal::system("test")).ok()?;
+            let selection = Selection {
+                rights: Arc::new(rights),
+                filter,
+                only: Some(Only::Audit),
+                by: None,
+                pipeline: None,
+                since: None,
+                until: None,
+            };
+            Some(matches!(selection.index(), Wanted::Audited))
         };
         assert_eq!(
             ["cluster", "token/", "build/b1"].map(is_from_audit),

@@ -17,6 +17,17 @@ pub(crate) fn is_elevated(rate: FailureRate, usual: FailureRate) -> bool {
     rate.share() > usual.share() + (2.0 * usual.share()).clamp(0.01, 0.2)
 }
 
+/// Whether failures are elevated, or higher by half and by four standard deviations. The latter
+/// finds one broken route among the usual failures of all others.
+pub(crate) fn has_risen(rate: FailureRate, usual: FailureRate) -> bool {
+    let expected = usual.share() * rate.requests as f64;
+    let excess = rate.errors as f64 - expected;
+    // The usual rate was measured too, and has its own variance.
+    let variance = expected * (1.0 + rate.requests as f64 / usual.requests.max(1) as f64);
+    let is_large = excess > (expected / 2.0).max(rate.requests as f64 * 0.005);
+    is_elevated(rate, usual) || is_large && excess * excess > 16.0 * variance
+}
+
 /// Follows the failures of the last minute from one reading to the next. Those figures stay high
 /// for a minute after an outage, so only added failures show that it continues.
 #[derive(Debug, Clone, Default)]
@@ -42,7 +53,7 @@ impl Rise {
         }
 
         let are_enough = recent.errors >= ERRORS_MIN.min(recent.requests);
-        if !are_enough || !is_elevated(recent, usual) {
+        if !are_enough || !has_risen(recent, usual) {
             self.since = None;
             return false;
         }
@@ -83,6 +94,12 @@ mod tests {
         assert_eq!(confirmed_at(0, &rising), Some(2));
         assert_eq!(confirmed_at(50, &rising), None);
         assert_eq!(confirmed_at(0, &[[30, 1000], [90, 1000], [90, 1000], [90, 1000]]), None);
+    }
+
+    #[test]
+    fn rare_route_shows_among_the_usual_failures() {
+        let minute = |errors| FailureRate { requests: 2400, errors };
+        assert!(has_risen(minute(84), minute(36)) && !has_risen(minute(60), minute(36)));
     }
 
     #[test]

@@ -63,6 +63,8 @@ pub enum BlockReason {
     Rollout(RolloutId),
     /// A batch of targets is restarting.
     Restart,
+    /// The watch after this rollout has users on the old release, which a deploy would stop.
+    Recheck { rollout: RolloutId, is_held: bool },
     /// The environment is frozen.
     Frozen(Freeze),
     /// The environment is in this freeze window.
@@ -359,6 +361,7 @@ impl WaitReason {
         match self {
             WaitReason::Blocked(BlockReason::Rollout(_)) => "rollout",
             WaitReason::Blocked(BlockReason::Restart) => "restart",
+            WaitReason::Blocked(BlockReason::Recheck { .. }) => "recheck",
             WaitReason::Blocked(BlockReason::Frozen(_)) => "frozen",
             WaitReason::Blocked(BlockReason::Planning) => "planning",
             WaitReason::Blocked(BlockReason::Window { .. }) => "freeze-window",
@@ -390,6 +393,7 @@ impl WaitReason {
         match self {
             WaitReason::Paused { .. }
             | WaitReason::Blocked(BlockReason::Approval { .. })
+            | WaitReason::Blocked(BlockReason::Recheck { is_held: true, .. })
             | WaitReason::Upgrade
             | WaitReason::TaskUnknown { .. }
             | WaitReason::RegionUnhealthy { .. }

@@ -21,7 +21,7 @@ use swell_values::{
 
 use crate::{
     context::Context,
-    rise::{Rise, is_elevated},
+    rise::{Rise, has_risen},
 };
 
 const WATCHED_FOR: Millis = Millis::from_secs(300);
@@ -42,7 +42,7 @@ pub fn next_flag_step(
         None => FlagWatchStep::RecordUsual(recent),
         Some(usual) if watch.rose_at.is_some() => {
             // A lack of requests does not show that the failures have ended.
-            if recent.requests == 0 || is_elevated(recent, usual) {
+            if recent.requests == 0 || has_risen(recent, usual) {
                 return None;
             }
             FlagWatchStep::End

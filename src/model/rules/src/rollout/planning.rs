@@ -216,7 +216,7 @@ pub fn planned_for_traffic<T: ReadTables>(
 
     let frozen = freeze(&environment, time_for(tables, &environment)?);
     let blocked = if purpose == Purpose::Deploy {
-        frozen.or_else(|| other_work(deployment.as_ref()))
+        frozen.or_else(|| other_work(deployment.as_ref())).or_else(|| recheck(deployment.as_ref()?))
     } else {
         None
     };
@@ -484,7 +484,16 @@ pub fn blocked(
     if rollout.purpose == Purpose::Rollback {
         return None;
     }
-    policy_block(environment, rollout, now).or_else(|| other_work(deployment))
+    let reason = policy_block(environment, rollout, now).or_else(|| other_work(deployment));
+    let is_urgent = rollout.clearance.bakes_skipped.is_some();
+    if is_urgent { reason } else { reason.or_else(|| recheck(deployment?)) }
+}
+
+/// A target has room for two releases, so a deploy would give the old release's users back to the
+/// release that has failed them.
+fn recheck(deployment: &Deployment) -> Option<BlockReason> {
+    let is_held = deployment.recheck()?.stage.is_held();
+    Some(BlockReason::Recheck { rollout: deployment.open_watch()?.rollout, is_held })
 }
 
 /// The rollout or restart that must end before a deploy can start.

@@ -135,17 +135,17 @@ fn held_recheck_outlasts_the_warm_time_until_a_promotion_ends_the_watch() {
 }
 
 #[test]
-fn held_recheck_ends_with_a_rollback_with_a_deploy_or_with_proof() {
+fn held_recheck_ends_with_a_rollback_or_with_proof_and_a_deploy_waits_for_that() {
     let mut deploy = held();
     deploy.ask_rollback(deploy.old.clone());
     assert_eq!(deploy.traffic(), "0%");
 
     let mut deploy = held();
     let next = deploy.world.release(3, &PipelineFile::parse(FILE).unwrap());
-    deploy.world.start(&next, Purpose::Deploy).unwrap();
-    assert_eq!((deploy.split().new, deploy.world.deployment().recheck()), (next, None));
-
-    assert_eq!(all_steps(&mut held(), Fault::Release), "50% 0%");
+    let waiting = deploy.world.start(&next, Purpose::Deploy).unwrap();
+    assert_eq!(deploy.world.rollout(waiting).state, RolloutState::Blocked);
+    assert_eq!(all_steps(&mut deploy, Fault::Release), "50% 0%");
+    assert_eq!(deploy.world.deployment().next, Some(waiting));
 }
 
 #[test]

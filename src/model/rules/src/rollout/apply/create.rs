@@ -219,6 +219,9 @@ fn take_place<T: Tables>(
     };
     for id in older.into_iter().flatten() {
         let mut waiting = context.rollout(id)?;
+        if may_be_fix(context, rollout, &waiting)? {
+            continue;
+        }
         requeue_rotation(context, &waiting)?;
         if rollout.purpose == Purpose::Rollback {
             waiting.preempted_by = Some(rollout.id);
@@ -236,6 +239,17 @@ fn take_place<T: Tables>(
     }
     *deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     Ok(())
+}
+
+/// Whether `waiting` stays queued behind a rollback by the watch, because it brings another build.
+fn may_be_fix<T: Tables>(
+    context: &Context<'_, T>,
+    rollback: &RolloutHead,
+    waiting: &RolloutHead,
+) -> Result<bool, RuleError> {
+    let Some(bad) = &rollback.stable else { return Ok(false) };
+    Ok(matches!(rollback.start_reason, StartReason::Watch { .. })
+        && context.release(bad)?.build != context.release(&waiting.release)?.build)
 }
 
 /// Queues the rotation again that `waiting` would have delivered. A rotation that has started is

@@ -185,6 +185,9 @@ impl EventReason for BlockReason {
             BlockReason::Promotion(_) => event.data(DataKey::Reason, "promotion"),
             BlockReason::Approval { .. } => event.data(DataKey::Reason, "approval"),
             BlockReason::Restart => event.data(DataKey::Reason, "restart"),
+            BlockReason::Recheck { rollout, .. } => {
+                event.data(DataKey::Reason, "recheck").data(DataKey::Rollout, rollout)
+            }
             BlockReason::Planning => event.data(DataKey::Reason, "planning"),
             BlockReason::Frozen(freeze) => {
                 event.data(DataKey::Reason, "frozen").data(DataKey::By, &freeze.by).why(&freeze.why)

@@ -176,6 +176,7 @@ fn check_unblocked(rollout: &Rollout, reason: Option<BlockReason>) -> Result<(),
         // protection became stricter.
         Some(
             BlockReason::Restart
+            | BlockReason::Recheck { .. }
             | BlockReason::Window { .. }
             | BlockReason::Promotion(_)
             | BlockReason::Approval { .. },

@@ -26,6 +26,9 @@ const HELD_ROUND_MAX: Millis = Millis::from_secs(1800);
 /// like the new one. The chance that it then fails none is about 1 in 3,000.
 const EXPECTED_FAILURES_MIN: f64 = 8.0;
 
+/// The fewest failures that make one route worth a comparison at half.
+const ROUTE_ERRORS_MIN: u64 = 8;
+
 /// How one service fares in the current round.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Comparison {
@@ -81,7 +84,7 @@ impl Look<'_> {
             return Some(WatchStep::Widen(new));
         }
         let has_too_few_users = old.requests == 0 && new.errors >= REQUESTS_MIN;
-        if has_too_few_users {
+        if has_too_few_users || self.has_broken_route() {
             return Some(WatchStep::Widen(new));
         }
         if self.elapsed < ROUND_MIN {
@@ -93,11 +96,13 @@ impl Look<'_> {
             // Failures that end twice, just when a tenth of the load is gone, come from the load.
             let has_ended_before =
                 self.watch.outcome == Some(WatchOutcome::Returned(ReturnCause::FailuresEnded));
-            return Some(if has_ended_before {
-                WatchStep::Widen(self.recheck.under_load)
-            } else {
-                self.returning(ReturnCause::FailuresEnded)
-            });
+            return Some(
+                if has_ended_before && is_elevated(self.recheck.under_load, self.watch.usual) {
+                    WatchStep::Widen(self.recheck.under_load)
+                } else {
+                    self.returning(ReturnCause::FailuresEnded)
+                },
+            );
         }
 
         if self.does_old_fail_too() {
@@ -140,7 +145,7 @@ impl Look<'_> {
 
         if new.requests.min(old.requests) == 0 {
             holding(HoldCause::Unproven)
-        } else if is_elevated(old, self.watch.usual) && self.does_old_fail_too() {
+        } else if self.has_outage() {
             (is_late || finding != Finding::Leaning)
                 .then(|| self.returning(ReturnCause::OldIsNoBetter))
         } else if self.is_new_fine() {
@@ -160,9 +165,38 @@ impl Look<'_> {
             && new.share() < self.recheck.under_load.share() / 2.0
     }
 
+    /// Whether both releases fail more than usual, overall or on one route.
+    fn has_outage(&self) -> bool {
+        let fails_most =
+            |figures: Figures| figures.errors >= 3 && figures.errors > figures.requests / 2;
+        let routes = &self.comparison.evidence.details.routes;
+        let is_rise_small = !is_elevated(self.recheck.under_load, self.watch.usual);
+        let has_shared_route =
+            routes.iter().any(|route| fails_most(route.new) && fails_most(route.old));
+        self.does_old_fail_too()
+            && (is_elevated(self.old_rate(), self.watch.usual) || is_rise_small && has_shared_route)
+    }
+
     fn is_new_fine(&self) -> bool {
         let new = self.new_rate();
-        new.requests > 0 && !is_elevated(new, self.watch.usual) && !self.is_new_slower()
+        new.requests > 0
+            && !self.has_broken_route()
+            && !is_elevated(new, self.watch.usual)
+            && !self.is_new_slower()
+    }
+
+    /// Whether the new release fails most requests of a route, and the old one none so far.
+    fn has_broken_route(&self) -> bool {
+        self.comparison.evidence.details.routes.iter().any(|route| {
+            let new = FailureRate::from(route.new);
+            // The old release gets few requests, so it need not have had one if the new one serves
+            // the other routes.
+            let is_exception = route.old.requests >= 3 || self.new_rate().share() < 0.1;
+            new.errors >= ROUTE_ERRORS_MIN
+                && new.share() > 0.8
+                && route.old.errors == 0
+                && is_exception
+        })
     }
 
     fn is_new_slower(&self) -> bool {
