@@ -181,7 +181,8 @@ impl<'ast> Visit<'ast> for Finder {
 
     fn visit_impl_item_fn(&mut self, function: &'ast syn::ImplItemFn) {
         let name = &function.sig.ident;
-        if *name == "code" && self.own_type.ends_with("Rejection") {
+        let is_rejection = self.own_type.ends_with("Rejection") || self.own_type == "Forbidden";
+        if *name == "code" && is_rejection {
             let values = self.values_of_block(&function.block, None);
             self.found.push((name.span().start().line, values));
         } else if !self.is_taker(name) {

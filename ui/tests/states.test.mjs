@@ -156,7 +156,7 @@ suite("the states of every page", async ({ cluster, check }) => {
         if (seen.has(label)) continue;
         seen.add(label);
         await button.press("Enter");
-        await page.getByRole("tooltip", { name: /[Oo]nly (an )?administrator|you need the role/ }).waitFor();
+        await page.getByRole("tooltip", { name: /only (an )?administrator|you need the role/i }).waitFor();
         assert.equal(await page.getByRole("dialog").count(), 0, label);
       }
     }

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ending::Ending,
     report::Report,
+    report::routes::Examples,
     route::Route,
-    route_report::Examples,
     statistics::Rate,
     totals::{Figures, Totals},
 };

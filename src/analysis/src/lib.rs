@@ -9,7 +9,7 @@
 //! - `totals`, `histogram`, `recent`: counts and latencies of requests
 //! - `observation`, `ending`, `route`, `source`: one exchange, its class, its route and its sender
 //! - `profile`: what a release usually serves, how fast, and to whom
-//! - `recorder`, `report`, `route_report`, `bounded`: what a gateway measures during a bake
+//! - `recorder`, `report`, `bounded`: what a gateway measures during a bake
 //! - `judge`, `limits`, `concern`, `carried`: the judgment, and what a verdict stores of it
 //! - `signal`, `signals`: the ways to compare two releases, behind one interface
 //! - `sequential`, `plain`, `wide`, `statistics`: the tests that signals share
@@ -37,7 +37,6 @@ mod recent;
 mod recorder;
 mod report;
 mod route;
-mod route_report;
 mod sequential;
 mod signal;
 mod signals;
@@ -61,8 +60,8 @@ pub use profile::{HANG_US_MIN, Profile};
 pub use recent::Recent;
 pub use recorder::Recorder;
 pub use report::Report;
+pub use report::routes::{Examples, ROUTES_MAX, RouteReport};
 pub use route::Route;
-pub use route_report::{Examples, ROUTES_MAX, RouteReport};
 pub use signal::Context;
 pub use source::Source;
 pub use split::{Arm, Shares, User, Weight};

@@ -4,7 +4,6 @@ use crate::{
     ending::{Class, Ending},
     route::Route,
     source::Source,
-    totals::Outcome,
 };
 
 /// One exchange between a user and a release.
@@ -36,13 +35,6 @@ impl Observation<'_> {
             is_late: false,
             request_id: "",
         }
-    }
-}
-
-impl From<Outcome> for Observation<'_> {
-    fn from(outcome: Outcome) -> Self {
-        let status = if outcome.failed { 500 } else { 200 };
-        Self::of(Ending::Status(status), outcome.latency_us)
     }
 }
 

@@ -3,8 +3,8 @@
 
 use crate::{
     limits::{Limits, REQUESTS_MIN, Rules},
+    report::routes::RouteReport,
     report::{Report, Second},
-    route_report::RouteReport,
     sequential::{Marks, marks_of, users_in_bursts},
     split::{Shares, Side},
     statistics::{Rate, bursts, occasions},

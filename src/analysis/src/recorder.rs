@@ -87,8 +87,8 @@ impl Recorder {
         self.observe(user, &outcome.into(), &Familiarity::default(), now_ms);
     }
 
-    /// Counts an exchange for the arm that its user is assigned to. `familiarity` comes from the old
-    /// release's profile.
+    /// Counts an exchange for the arm that its user is assigned to. `familiarity` comes from the
+    /// old release's profile.
     pub fn observe(
         &mut self,
         user: User,

@@ -1,5 +1,7 @@
 //! The report: what gateways have measured of one service at one weight. It is the judge's input.
 
+pub(crate) mod routes;
+
 use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
@@ -8,8 +10,8 @@ use crate::{
     bounded::{Bounded, Merge},
     ending::Class,
     histogram::{bucket_of, latency_of},
+    report::routes::{Examples, RouteReport, Routes},
     route::Route,
-    route_report::{Examples, RouteReport, Routes},
     source::{Quota, Source},
     split::{Arm, Shares, Side, User},
     totals::{Figures, Totals},
@@ -230,8 +232,8 @@ impl Report {
         self.routes.0.iter()
     }
 
-    /// This report without the marks and draws that exceed the weight of their address. Each gateway
-    /// bounds that weight too, but one client can visit them all.
+    /// This report without the marks and draws that exceed the weight of their address. Each
+    /// gateway bounds that weight too, but one client can visit them all.
     pub fn weighed(&self, shares: Shares) -> Self {
         let mut report = self.clone();
         let of_mark = |user, mark: Failures| (shares.side(user), mark.source);

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ending::Class,
+    ending::{Class, Ending},
     histogram::{Histogram, bucket_of},
     observation::Observation,
 };
@@ -14,6 +14,13 @@ pub struct Outcome {
     pub failed: bool,
     /// The latency. `None` if there was no response to measure.
     pub latency_us: Option<u64>,
+}
+
+impl From<Outcome> for Observation<'_> {
+    fn from(outcome: Outcome) -> Self {
+        let status = if outcome.failed { 500 } else { 200 };
+        Self::of(Ending::Status(status), outcome.latency_us)
+    }
 }
 
 /// A summary of [`Totals`] for people to read.

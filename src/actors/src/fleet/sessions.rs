@@ -235,8 +235,8 @@ impl Sessions {
         self.gateways.presence_changes(&self.agents.node.view())
     }
 
-    /// The latest answers of `targets` to `query`, through any server. Each call also asks for newer
-    /// answers, so the first call returns none.
+    /// The latest answers of `targets` to `query`, through any server. Each call also asks for
+    /// newer answers, so the first call returns none.
     pub(crate) async fn poll_processes(
         &self,
         query: &ProcessQuery,

@@ -10,8 +10,8 @@ use crate::{
     observation::Observation,
     profile::KNOWN_MAX,
     report::Typical,
+    report::routes::{RouteReport, Routes},
     route::Route,
-    route_report::{RouteReport, Routes},
     split::Side,
 };
 

@@ -28,7 +28,8 @@ impl Sample<'_> {
         Failures { first: self.second, span: 0, count: 1, source: self.source }
     }
 
-    /// The key in a sample of users. The users of one source are pooled, since they may be invented.
+    /// The key in a sample of users. The users of one source are pooled, since they may be
+    /// invented.
     pub(super) fn sampled_user(&self) -> User {
         let Some(source) = self.source else { return self.user };
         let place = self.user.0 % PLACES_PER_SOURCE;

@@ -3,7 +3,7 @@
 
 use crate::{
     concern::{Concern, Count, Severity, Symptom},
-    route_report::REFUSED_USERS_MAX,
+    report::routes::REFUSED_USERS_MAX,
     signal::{Case, Notes, Signal},
     statistics::{BURST_SECONDS, Rate},
 };

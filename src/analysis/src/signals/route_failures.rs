@@ -7,7 +7,7 @@ use crate::{
     concern::{Concern, Count, Severity, Symptom},
     limits::REQUESTS_MIN,
     plain,
-    route_report::{ROUTES_MAX, RouteReport},
+    report::routes::{ROUTES_MAX, RouteReport},
     sequential,
     signal::{Case, Notes, Signal},
     statistics::Rate,

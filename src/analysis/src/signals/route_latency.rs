@@ -4,8 +4,8 @@
 use crate::{
     concern::{Concern, Count, Severity, Symptom},
     limits::Limits,
+    report::routes::RouteReport,
     report::{Report, Typical},
-    route_report::RouteReport,
     signal::{Case, Notes, Signal},
     statistics::Rate,
 };

@@ -73,10 +73,10 @@ async fn serve_through_child(
     settings: &Settings,
     answers: &Arc<Answers>,
 ) -> io::Result<()> {
-    let (mut control, childs_end) = UnixStream::pair()?;
+    let (mut control, other_end) = UnixStream::pair()?;
     channel::send(&mut control, settings).await?;
     tokio::select! {
-        ended = run_child(port, childs_end) => ended,
+        ended = run_child(port, other_end) => ended,
         failed = answer_all(&control, settings.connections_max, answers) => failed,
     }
 }

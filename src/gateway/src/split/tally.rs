@@ -1,7 +1,8 @@
 //! Classifies one exchange when it ends, and counts it once: for the release of its first attempt,
 //! and for its user's arm. The metrics also count every further attempt.
 //!
-//! Two kinds of exchanges are counted before they end: one that hangs, and a stream that stays open.
+//! Two kinds of exchanges are counted before they end: one that hangs, and a stream that stays
+//! open.
 
 use std::{
     sync::Arc,

@@ -158,8 +158,8 @@ impl Meters {
     /// Returns the meter of a release. The same meter is returned while the release is in use, and
     /// for ten minutes after its last request.
     ///
-    /// A new meter inherits the profile of the service's most recently used release, since a release
-    /// that is broken from its start could not learn what is normal.
+    /// A new meter inherits the profile of the service's most recently used release, since a
+    /// release that is broken from its start could not learn what is normal.
     pub fn of(&self, service: &ServiceKey, release: &ReleaseId) -> Arc<ReleaseMeter> {
         let mut releases = lock(&self.releases);
         let key = (service.clone(), release.clone());

@@ -47,7 +47,7 @@ impl FlowSecret {
         key.blind(Digest::of(format!("sign-in {secret} {purpose}").as_bytes()))
     }
 
-    /// The code that a person confirms, such as `7KQM-X2RD-9WHT`.
+    /// The code that a person confirms, such as `7KQM-X2RD-9WK4`.
     pub fn login_code(&self, key: &SealKey) -> String {
         let code = with_check(&spelled(&self.derive(key, "code").0[..CODE_CHARS]));
         format!("{}-{}-{}", &code[..4], &code[4..8], &code[8..])

@@ -35,6 +35,7 @@ pub mod placement;
 pub mod protection;
 pub mod rejection;
 pub mod release;
+pub mod release_content;
 pub mod repository;
 pub mod restore;
 pub mod rollout;

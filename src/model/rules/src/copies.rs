@@ -4,7 +4,8 @@
 use swell_records::{
     protection::ProtectionRejection,
     rejection::RuleError,
-    release::{Release, ReleaseContent, release_key},
+    release::{Release, release_key},
+    release_content::ReleaseContent,
     rollout::Deployment,
     secret::ReleaseSecrets,
     tables::{ReadTables, TablesError},

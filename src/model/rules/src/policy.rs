@@ -13,6 +13,7 @@ use swell_records::{
     },
     secret::{ReleaseSecrets, matches_branch},
     tables::{ReadTables, TablesError},
+    team::ServiceAccountId,
 };
 use swell_values::{
     principal::{Principal, Role},
@@ -67,6 +68,11 @@ pub fn check_entry<T: ReadTables>(
         authors: release.authors.clone(),
         ..Clearance::default()
     };
+    // An owner can hold a service account's token, so one approver could be the real author.
+    if release.authors.names.iter().any(|author| author.parse::<ServiceAccountId>().is_ok()) {
+        clearance.authors.has_pusher = false;
+    }
+
     let stable = here
         .and_then(|here| here.stable.as_ref())
         .map(|id| tables.get::<Release>(&release_key(id)))

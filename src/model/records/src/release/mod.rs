@@ -1,13 +1,11 @@
 //! Releases and their artifacts.
 
 mod action;
-mod content;
 mod state;
 mod uses;
 
 pub use self::{
     action::{ArtifactAction, StoredArtifact},
-    content::ReleaseContent,
     state::{
         Artifact, ArtifactByPipeline, REF_MOVED, Release, delete_artifact, put_artifact,
         release_key,

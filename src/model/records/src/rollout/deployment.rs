@@ -21,7 +21,7 @@ use crate::{
     flag::watch::FlagWatch,
     placement::Placement,
     protection::Statement,
-    release::ReleaseContent,
+    release_content::ReleaseContent,
     restore::Detachment,
     tables::{Key, ReadTables, Record, Table, TablesError, Uses, key},
 };

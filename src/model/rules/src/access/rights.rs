@@ -107,24 +107,6 @@ impl Rights {
         self.check(tables, permission, resource)
     }
 
-    /// All permissions that the principal has on `resource`.
-    pub fn allowed<T: ReadTables>(
-        &self,
-        tables: &T,
-        resource: &Resource,
-    ) -> Result<Vec<Permission>, TablesError> {
-        let facts = resource.facts(tables, &self.0, Permission::Manage)?;
-        let mut allowed = Permission::ALL.to_vec();
-        allowed.retain(|permission| decide(&self.0, *permission, &facts).is_ok());
-
-        // This permission depends on more facts than the others.
-        let costly = Permission::ChangeSource;
-        if allowed.contains(&costly) && !self.allows(tables, costly, resource)? {
-            allowed.retain(|permission| *permission != costly);
-        }
-        Ok(allowed)
-    }
-
     /// The pipelines and repositories that the principal may read. Reads one small record for each
     /// that the cluster has. For a few resources, [`Rights::allows`] is cheaper.
     pub fn visible<T: ReadTables>(&self, tables: &T) -> Result<Visible, TablesError> {

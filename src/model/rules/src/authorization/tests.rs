@@ -28,7 +28,7 @@ use swell_values::{
 use crate::{
     access::{Permission, Resource, Rights},
     ownership::image_for,
-    testing::{FILE, World},
+    testing::{FILE, World, request},
 };
 
 /// Paula owns team `pay`, and Sam team `search`. Each team has a repository and a pipeline of its
@@ -307,4 +307,29 @@ fn neither_servers_nor_administrators_deploy_a_team_where_it_is_not_admitted() {
     let deny = Box::new(Allowance { all_environments: true, ..Allowance::default() });
     admin(&mut world, TeamAction::Edit { name: name("default"), allow: Box::default(), deny });
     assert_eq!(world.by(Role::Admin, "root", deploy).unwrap_err().code(), "team_not_allowed");
+}
+
+#[test]
+fn owner_cannot_push_as_a_service_account_and_approve_alone() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let role = Some(TeamRole::Developer);
+    admin(&mut world, TeamAction::CreateServiceAccount { id: name("default/ci"), role });
+    let protection = Protection { approvals: 1, ..Protection::default() };
+    admin(
+        &mut world,
+        ProtectionAction::Protect { environment: name("production"), protection, why: None },
+    );
+
+    let pushed = world.by(Role::Service, "default/ci", request(1)).unwrap();
+    let Subject::Build(build) = pushed.outcome.subject else { panic!("not a build") };
+    let release = world.built(build, 1, &file);
+    assert_eq!(asks(&mut world, "default/ci", rollout(&release, Purpose::Deploy)), "ok");
+
+    let id = world.deployment().next.unwrap();
+    for (approver, then) in [("paula", "approval"), ("bob", "deployed")] {
+        world
+            .by(Role::Developer, approver, ProtectionAction::Approve { rollout: id, why: None })
+            .unwrap();
+        assert_eq!(world.drive(id), then);
+    }
 }

@@ -9,8 +9,8 @@ use swell_values::{
     secret::SecretId,
 };
 
-use super::{Release, release_key};
 use crate::{
+    release::{Release, release_key},
     secret::ReleaseSecrets,
     tables::{ReadTables, TablesError},
 };
