@@ -25,12 +25,13 @@ wait_for() {
     done
 }
 
-# Writes a pipeline file whose service runs a shell command.
+# Writes a pipeline file whose service runs the shell command $1, with the setting $2 and the keys $3.
 service() {
     cat <<TOML
 [service.web]
 command = ["/bin/sh", "-c", "$1"]
 env = { SETTING = "$2" }
+${3:-}
 
 [deploy.production]
 strategy = "rolling"
@@ -42,6 +43,7 @@ TOML
 
 # The service puts its marker together, so that the pipeline file does not contain it.
 print_marker='printf MARKER; echo -OUTPUT'
+serve='python3 -m http.server --bind ${address} ${port.http}'
 commit=1111111111111111111111111111111111111111
 
 # Machines, teams and people.
@@ -74,8 +76,8 @@ echo value-of-the-secret | swell secret set hush-key --pipeline hush --services 
 git init --quiet --initial-branch=main hush
 {
     printf '[build]\nrun = "echo MARKER-log; echo that-is-all"\n'
-    printf '[package]\nrun = "echo MARKER > $OUT/file"\n'
-    service "$print_marker; echo that-is-all; exec sleep 3600" MARKER-setting
+    printf '[package]\nrun = "echo built > $OUT/file"\n'
+    service "$print_marker; echo that-is-all; exec $serve" MARKER-setting 'ports = { http = "auto" }'
 } >hush/swell.toml
 git -C hush add .
 git -C hush commit --quiet -m MARKER-commit
@@ -86,6 +88,15 @@ swell run hush --env production -- /bin/sh -c "$print_marker"
 swell flag set hush checkout --env production --on 10% --why MARKER-flag
 swell domain add hush.example hush/production/web --no-cert
 swell cert add hush.example --env production --authority https://127.0.0.1:1/directory --detach
+
+mkdir image
+tar -cf image/layer.tar -C hush swell.toml
+layer=$(sha256sum <image/layer.tar | cut -c-64)
+echo '{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":["sha256:'$layer'"]}}' \
+    >image/config.json
+echo '[{"Config":"config.json","RepoTags":["hush/base"],"Layers":["layer.tar"]}]' >image/manifest.json
+tar -cf image.tar -C image manifest.json config.json layer.tar
+swell image import image.tar --name hush/base --arch amd64
 
 # Its second release fails in staging.
 mkdir broken

@@ -90,7 +90,7 @@ pub async fn import(
     Params(query): Params<ImageQuery>,
     body: axum::body::Body,
 ) -> Result<Json<ImageView>, Problem> {
-    check_import(&app, &caller, query.image.clone(), None).await?;
+    check_access(&app, &caller, query.image.clone(), None).await?;
     let imported = transfer::import(
         Arc::clone(&app.content),
         incoming(&app, body),
@@ -116,7 +116,7 @@ pub async fn pull(
     Params(query): Params<ImageQuery>,
 ) -> Result<Json<ImageView>, Problem> {
     let name = query.image.clone().unwrap_or_else(|| reference.clone());
-    check_import(&app, &caller, Some(name.clone()), Some(reference.clone())).await?;
+    check_access(&app, &caller, Some(name.clone()), Some(reference.clone())).await?;
 
     let host = reference.as_str().split('/').next().unwrap_or_default();
     let Some(registry) = app.options.registries.iter().find(|registry| registry.host == host)
@@ -142,7 +142,7 @@ pub async fn pull(
 
 /// Refuses an import before any layer is stored. Without a `name`, the file could choose any. A
 /// pull uses the site's login, so a team may pull only from its own sources.
-async fn check_import(
+async fn check_access(
     app: &App,
     caller: &Caller,
     name: Option<ImageName>,
@@ -152,8 +152,10 @@ async fn check_import(
     let name = name.map(|name| name.to_string()).unwrap_or_default();
     app.read_latest(move |view| {
         let rights = Rights::load(view, &principal)?;
-        let Some(team) = team_of_image_name(view, &name)? else {
-            return Ok(rights.check(view, Permission::ManageImages, &Resource::Site)?);
+        // A hidden team is refused in the same words as one that does not exist.
+        let team = match team_of_image_name(view, &name)? {
+            Some(team) if rights.sees(view, &Subject::Team(team.clone()))? => team,
+            _ => return Ok(rights.check(view, Permission::ManageImages, &Resource::Site)?),
         };
         rights.check(view, Permission::ManageImages, &Resource::Team(team.clone()))?;
 
@@ -196,6 +198,7 @@ pub async fn remove(
     guards: Guards,
     At(name): At<ImageName>,
 ) -> Result<StatusCode, Problem> {
+    check_access(&app, &caller, Some(name.clone()), None).await?;
     app.propose(caller, guards, ImageAction::Remove { name }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
