@@ -109,7 +109,7 @@ fn owner_ships_a_new_application_with_a_secret_and_a_domain_without_an_administr
 
 /// Makes the release `shop@NUMBER`, whose service does nothing.
 fn upload(by: &User<'_>, number: u32) {
-    let file = "deploy.production = { waves = ['100%'], bake = '1s' }\n[service.app]\n\
+    let file = "deploy.production = { waves = [1, '100%'], bake = '1s' }\n[service.app]\n\
                 command = ['sleep', '9999']\nhealth.min_healthy = '1s'\nstop.drain = '0s'\n";
     let folder = by.client.folder.path();
     fs::create_dir_all(folder.join("out")).unwrap();
@@ -121,7 +121,7 @@ fn upload(by: &User<'_>, number: u32) {
 #[test]
 fn developer_stops_a_rollout_in_production_but_does_not_steer_it() {
     require_root();
-    let dev = Dev::start(1);
+    let dev = Dev::start(2);
     let admin = User::new(&dev, "root", "admin");
     let eve = User::new(&dev, "eve", "developer");
     for line in ["env create production", "repo create shop", "pipeline create shop --repo shop"] {

@@ -31,8 +31,9 @@ async function copySession(page) {
 
 suite("single sign-on", checks, { servers: 3 });
 
-async function checks({ cluster, check }) {
-  const origin = await balance(cluster, ({ url }) => SERVER_OF[url] ?? 0);
+async function checks({ cluster, browser, check }) {
+  const pages = new URL(browser.origin).host;
+  const origin = await balance(cluster, ({ url }) => (/^\/(v1|git)\//.test(url) ? cluster.servers[SERVER_OF[url] ?? 0] : pages));
   const provider = await IdentityProvider.start(cluster, origin);
   const tab = { as: null, origin, provider: provider.issuer, ignoreHTTPSErrors: true, expected: /status of (4..|503)|WebSocket/ };
   const swell = (line, options) => cluster.swell(line.split(" "), options);
@@ -193,7 +194,8 @@ async function checks({ cluster, check }) {
     provider.stop();
     await shop.rollout({ id: "b1" });
     await shop.ship("Raise the prices");
-    await until("the servers have noticed", () => /failed to renew/.test(cluster.log()));
+    await until("a renewal has failed", () => /cannot use the identity provider/.test(cluster.log()));
+    await until("no sign-in begins", async () => (await post("/v1/sso/begin")).status === 503);
 
     await swell("rollback shop", { as: "omar@example.com" });
     assert.equal((await cluster.get("/v1/deployments")).items[0].stable, "shop@1");

@@ -130,10 +130,31 @@ pub fn concerns(evidence: &TrafficEvidenceView, report: &str) -> String {
             text += &format!("  {}\n", human::printable(&concern.summary));
         }
     }
+    text += &failing_routes(evidence);
     if let Some(first) = evidence.concerns.first()
         && !first.request_ids.is_empty()
     {
         text += &format!("  request ids: {}\n", human::printable(&first.request_ids.join(", ")));
+    }
+    text
+}
+
+/// If the judge's concerns name no route, a line for each route on which the new release failed.
+fn failing_routes(evidence: &TrafficEvidenceView) -> String {
+    let is_named = evidence.concerns.iter().any(|concern| concern.route.is_some());
+    let mut text = String::new();
+    if is_named || evidence.concerns.is_empty() {
+        return text;
+    }
+
+    for route in evidence.routes.iter().filter(|route| route.new.errors > 0) {
+        let name = human::printable(&route.route);
+        let new = &route.new;
+        let old = &route.old;
+        text += &format!(
+            "  {name} failed {} of {} ({}: {} of {})\n",
+            new.errors, new.requests, old.release, old.errors, old.requests
+        );
     }
     text
 }

@@ -39,13 +39,16 @@ fn stranger_can_neither_get_a_good_release_rolled_back_nor_hide_a_bad_one() {
 
     // The stranger's errors hit the new release of one rollout, and the old release of the next.
     let _stranger = Clients::start(&dev, &["stranger", "shop 2"]);
-    let good = shop.deploy(&dev, GOOD, "bake = '8s'\ntraffic = ['25%']");
+    let good = shop.deploy(&dev, GOOD, "bake = '8s'\nwaves = ['100%']\ntraffic = ['25%']");
     assert!(good["state"] == "deployed" && good["not_judged"].is_null(), "{good:#}");
     wait_for_traffic(&dev, "errors", 200);
     assert_eq!(dev.get("/v1/deployments")["items"][0]["health"]["state"], "healthy");
 
-    let bad =
-        shop.deploy(&dev, Behavior { failing: 0.3, ..GOOD }, "bake = '30s'\ntraffic = ['25%']");
+    let bad = shop.deploy(
+        &dev,
+        Behavior { failing: 0.3, ..GOOD },
+        "bake = '30s'\nwaves = ['100%']\ntraffic = ['25%']",
+    );
     assert_eq!(bad["state"], "rolled-back", "{bad:#}");
 }
 

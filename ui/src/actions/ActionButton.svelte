@@ -41,6 +41,8 @@
   <button class={["button", { primary, small }]} aria-haspopup="dialog" onclick={() => (actions.open = action)}>
     <Icon icon={action.icon} size={14} />{label}
   </button>
+{:else}
+  <i hidden aria-busy="true"></i>
 {/if}
 
 <style>

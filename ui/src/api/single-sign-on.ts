@@ -1,4 +1,5 @@
 // Takes this tab to the identity provider and back. Only the tab that began a sign-in can finish it.
+import { router } from "../shell/router.svelte";
 import { api, body, Problem } from "./client";
 
 const storageName = "swell.sso";
@@ -17,7 +18,7 @@ export async function finishSignIn() {
   const { flow, from } = JSON.parse(sessionStorage.getItem(storageName) ?? "{}");
   sessionStorage.removeItem(storageName);
   history.replaceState(null, "", from ?? "/");
-  dispatchEvent(new PopStateEvent("popstate"));
+  router.read();
 
   const code = answer.get("code");
   if (!flow) throw new Problem(400, "This sign-in did not begin in this tab.", "Sign in again.");

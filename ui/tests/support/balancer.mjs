@@ -4,9 +4,9 @@ import { once } from "node:events";
 import http from "node:http";
 import net from "node:net";
 
-/** Sends each request to the server with the index `choose(request)`, and returns its own origin. It ends with the cluster. */
+/** Sends each request to the address `choose(request)`, and returns its own origin. It ends with the cluster. */
 export async function balance(cluster, choose) {
-  const target = (request) => ({ host: "127.0.0.1", port: Number(cluster.servers[choose(request)].split(":")[1]) });
+  const target = (request) => ({ host: "127.0.0.1", port: Number(choose(request).split(":")[1]) });
   const server = http.createServer((request, response) => {
     const { method, url: path, headers } = request;
     const relay = (answer) => answer.pipe(response.writeHead(answer.statusCode, answer.headers));

@@ -12,7 +12,15 @@
 
   const { name, protection, freeze_windows: windows = [], shares_with = [], warnings = [] } = $derived(environment);
   const present: Partial<Protection> = $derived(protection ?? {});
-  const { branches = [], from, healthy_for_ms = 0, approvals = 0, approvers = [], operators = [], uploaders = [] } = $derived(present);
+  const {
+    branches = [],
+    from,
+    healthy_for_ms = 0,
+    approvals = 0,
+    approvers = [],
+    operators = [],
+    uploaders = [],
+  } = $derived(present);
 
   /** `swell env protect` replaces all demands, so the command repeats the present ones. */
   const demands = $derived([
@@ -77,7 +85,9 @@
       {protection ? "Change the protection or the freeze windows" : "Not protected. Add a protection or a freeze window"}
     </summary>
     <div class="stack tight">
-      <p class="muted small">An admin sets all demands with one command, which replaces the earlier ones. Weaker demands need <code>--why</code>.</p>
+      <p class="muted small">
+        An admin sets all demands with one command, which replaces the earlier ones. Weaker demands need <code>--why</code>.
+      </p>
       <Command
         line={shellLine(["swell", "env", "protect", name, ...(protection ? demands : ["--branch", "main", "--approvals", "1"])])}
       />

@@ -47,7 +47,7 @@
     {#if pipeline.data}
       {const { source, file, team } = $derived(pipeline.data)}
       <p class="truncate">Builds {"hosted" in source ? `the repository ${source.hosted}` : source.remote} with {file}</p>
-      {#if team !== "default"}<p>Belongs to team <a class="link" href={to.team(team)}>{team}</a></p>{/if}
+      {#if team && team !== "default"}<p>Belongs to team <a class="link" href={to.team(team)}>{team}</a></p>{/if}
     {/if}
   {/snippet}
   {#snippet actions()}

@@ -79,7 +79,11 @@
           />
         {/if}
         {#if rollout.ended}<WatchNotice of={rollout} />{/if}
-        <Progress {rollout} summary={explained.summary} hint={rollout.ended && explained.hint === rollout.watch?.hint ? null : explained.hint} />
+        <Progress
+          {rollout}
+          summary={explained.summary}
+          hint={rollout.ended && explained.hint === rollout.watch?.hint ? null : explained.hint}
+        />
         {#each rollout.warnings ?? [] as { summary }, place (place)}<Notice text={summary} />{/each}
         {#if rollout.has_new_errors}<NewErrors {id} release={rollout.release} />{/if}
         <Analysis {rollout} />
