@@ -116,7 +116,8 @@ fn short_help_matches_snapshot() {
       Steer a rollout  preview approve promote pause resume
       In an incident   why changes rollback abort hold override-freeze
       Environments     env fleet domain cert maintenance
-      Access           token secret whoami audit
+      Access           team grant service-account token secret whoami audit
+      Single sign-on   sso person logout
       Cluster          cluster backup upgrade
       Roles            server runner agent gateway
       This program     config completion version

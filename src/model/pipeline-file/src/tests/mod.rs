@@ -52,5 +52,16 @@ fn printed(file: &PipelineFile) -> String {
             other => other,
         }
     }
-    without_empty_lists(toml::Table::try_from(file).unwrap()).to_string()
+
+    // Writing `bake` or `waves` turns off the bakes that fit the traffic.
+    let mut table = toml::Table::try_from(file).unwrap();
+    for (environment, deploy) in &file.deploy {
+        let section = table["deploy"][environment.as_str()].as_table_mut().unwrap();
+        section.remove("repeats_default_pace");
+        if !deploy.sets_pace() {
+            section.remove("bake");
+            section.remove("waves");
+        }
+    }
+    without_empty_lists(table).to_string()
 }

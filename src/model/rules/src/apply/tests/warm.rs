@@ -49,7 +49,7 @@ pub(super) fn report_old(deploy: &mut SecondDeploy, target: u32, state: Instance
         pipeline: name("shop"),
         environment: "production".parse().unwrap(),
         release: Some(deploy.new.clone()),
-        assigned_by: None,
+        assigned_by: deploy.world.assigned_by(target),
         progress: Progress::Healthy,
         serving: true,
         instances: vec![
