@@ -17,10 +17,11 @@ const PLACES: &[&str] =
     &["src", "xtask/src", "docs", "config", "examples", "README.md", "CONTRIBUTING.md"];
 
 /// Names that examples use.
-const EXAMPLES: &[&str] = &["production", "staging", "shop", "hello"];
+const EXAMPLES: &[&str] =
+    &["production", "staging", "shop", "hello", "payments", "default", "owner"];
 
 /// Internal commands that only the program itself runs. They are not in the command tree.
-const INTERNAL: &[&str] = &["shim"];
+const INTERNAL: &[&str] = &["shim", "peer-port"];
 
 fn whole_tree() -> clap::Command {
     let mut tree = Cli::command();

@@ -275,7 +275,8 @@ fn owner_makes_tokens_only_for_service_accounts_of_the_team() {
 
 #[test]
 fn developer_goes_back_one_release_in_a_protected_environment() {
-    let (mut world, file) = World::with_fleet(1, FILE);
+    let (mut world, file) =
+        World::with_fleet(1, "service.app.command = ['app']\ndeploy.production.waves = ['100%']");
     let releases = [1, 2, 3].map(|commit| {
         let release = world.release(commit, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();

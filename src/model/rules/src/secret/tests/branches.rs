@@ -1,6 +1,7 @@
 //! Tests which builds and releases get a secret that is limited to certain branches.
 
 use super::*;
+use swell_records::team;
 
 #[test]
 fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
@@ -184,7 +185,17 @@ fn developer_gets_around_a_branch_by_no_import_setting_or_source() {
         source: Some(Source::Remote("https://git.example/mine".into())),
         ..PipelineEdit::default()
     };
-    assert_eq!(world.refused(PipelineAction::Edit { name: name("shop"), edit }), "secret_refused");
+    let edit = PipelineAction::Edit { name: name("shop"), edit };
+    assert_eq!(world.by(Role::Developer, "ada", edit.clone()).unwrap_err().code(), "forbidden");
+
+    // Not even an owner may lead other code to a secret that an administrator has shared.
+    world.put(&team::Grant {
+        grantee: name("paula"),
+        scope: team::Scope::AllTeams,
+        role: team::TeamRole::Owner,
+        environments: None,
+    });
+    assert_eq!(world.by(Role::Member, "paula", edit).unwrap_err().code(), "secret_refused");
 
     let git_ref = "refs/heads/main".to_owned();
     let imported = Box::new(file.clone());

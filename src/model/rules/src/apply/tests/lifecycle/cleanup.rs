@@ -272,5 +272,6 @@ fn repository_takes_refs_bundles_and_pipelines_to_its_new_name_and_goes_after_th
     world.ok(PipelineAction::Remove { name: name("shop") });
     assert_eq!(change(&mut world, remove()), [Consequence::RefsDeleted(1)]);
     world.clean_up();
-    assert_eq!(world.tables.in_use(), empty);
+    // The names stay with their team.
+    assert_eq!(&world.tables.in_use() ^ &empty, [Table::Ownerships].into());
 }
