@@ -198,7 +198,7 @@ fn failing_migration_changes_no_target_and_a_command_gets_the_release_and_a_term
         (output.status.code(), text(&output.stdout))
     };
     with_input(&["secret", "set", "db", "--pipeline=shop", "--services"], "correct-horse-battery");
-    let after = "[task.smoke]\ncommand = ['sh', '-c', 'cat VERSION']\n[deploy.production]\nbefore = 'migrate'\nafter = 'smoke'";
+    let after = "[task.smoke]\ncommand = ['sh', '-c', 'cat VERSION']\n[deploy.production]\nbake = '0s'\nbefore = 'migrate'\nafter = 'smoke'";
     let file = format!("{IDLE}secrets.PASSWORD = 'db'\n{}{after}", ledger.task("migrate"));
     let first = shop.deploy(&file);
     ledger.next().exit(0);

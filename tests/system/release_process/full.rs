@@ -40,7 +40,10 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
     let client = servers.at(1);
     let shop = Project::create(&client, "shop");
     let file = |more: &str| {
-        format!("{IDLE}{}{more}\n[deploy.production]\nbefore = 'migrate'", ledger.task("migrate"))
+        format!(
+            "{IDLE}{}{more}\n[deploy.production]\nbake = '0s'\nbefore = 'migrate'",
+            ledger.task("migrate")
+        )
     };
 
     let resolve = |rollout: &str, decision: &str| {
@@ -176,7 +179,7 @@ fn rollback_passes_a_freeze_and_an_approval_and_holds_the_build_that_ends_after_
     );
     dev.swell(&["env", "create", "production"]);
     let shop = Project::create(&dev, "shop");
-    let file = format!("{IDLE}[deploy.production]\nauto = ['main']\n");
+    let file = format!("{IDLE}[deploy.production]\nbake = '0s'\nauto = ['main']\n");
     for _ in 0..2 {
         shop.deployed(&file);
     }

@@ -144,11 +144,14 @@ async fn slow_reader_does_not_count_as_latency() {
     let large = Upstream::start(|_| async { reply(vec![0; 16 << 20]) }).await;
     scene.apply_at(&trial(100, 100), &[], &[large.address]);
 
+    let began = std::time::Instant::now();
     let response = scene.request("/", &[]).await;
     sleep(Duration::from_secs(3)).await;
     assert_eq!(scene.figures().requests, 0, "the instance is still sending");
     response.collect().await.unwrap();
-    assert!(scene.figures().p50_us.unwrap() < 2_500_000, "{:?}", scene.figures());
+    let latency = Duration::from_micros(scene.figures().p50_us.unwrap());
+    let whole = began.elapsed();
+    assert!(latency + Duration::from_secs(1) < whole, "{latency:?} of {whole:?}");
 }
 
 #[tokio::test]
