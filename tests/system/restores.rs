@@ -205,7 +205,7 @@ fn restore_fails_no_request_removes_no_pipeline_and_asks_before_a_migration() {
     site.assert_refused("fleet drain web-2 --yes", "is detached");
 
     site.push("shop", 3, &migrating);
-    site.assert_refused("deploy shop", "the secret shop was changed after the backup");
+    site.assert_refused("deploy shop", "the secret shop/shop was changed after the backup");
     site.set_password("shop", "second-password");
     site.assert_refused("deploy shop", "--migration skip");
     site.ok("deploy shop --migration skip");

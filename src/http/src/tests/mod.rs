@@ -140,6 +140,8 @@ impl Server {
     async fn create_tokens(&self) {
         for role in Role::WITH_TOKEN {
             let grant = match role {
+                // These have no access without a grant. tests/system/access/ covers them.
+                Role::Member | Role::Service => continue,
                 Role::Agent => {
                     let TargetInfo { name, region, zone, labels, address, .. } =
                         swell_rules::testing::info(1);

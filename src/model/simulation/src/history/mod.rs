@@ -110,6 +110,8 @@ pub struct History {
     absence: u64,
     /// Whether faults begin only during or after the rollout of a second release.
     begins_deployed: bool,
+    /// Whether faults begin just after the rollout of a second release, while it is watched.
+    begins_watched: bool,
 }
 
 impl History {
@@ -120,7 +122,7 @@ impl History {
             Some(Plant::Removed(check)) => Some(check),
             _ => None,
         });
-        if self.begins_deployed {
+        if self.begins_deployed || self.begins_watched {
             self.begin_with_two_releases()?;
         }
 

@@ -235,6 +235,7 @@ impl History {
             next_commit: 1,
             losses: [5, 5, LOSSES_OFTEN][seed as usize % 3],
             absence: [5, 5, 5, 60][seed as usize % 4],
+            begins_watched: plant.map_or(seed % 7 == 6, |plant| plant.notice() == "watch:"),
             begins_deployed: plant.map_or(seed % 11 < 5, Plant::needs_a_split),
             world,
             random,

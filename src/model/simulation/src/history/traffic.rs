@@ -54,7 +54,8 @@ impl History {
     pub(super) fn begin_with_two_releases(&mut self) -> Step {
         self.faults = false;
         let pipeline: PipelineName = name("shop");
-        for most_rounds in [usize::MAX, self.random.below(24)] {
+        let second = if self.begins_watched { usize::MAX } else { self.random.below(24) };
+        for most_rounds in [usize::MAX, second] {
             let file = setup::beside_file(&mut self.random);
             self.next_commit += 1;
             self.import(&pipeline, self.next_commit, "refs/heads/next", file)?;
@@ -71,6 +72,11 @@ impl History {
             }
         }
         self.faults = true;
+        if self.begins_watched {
+            for _ in 0..4 {
+                self.run_watches()?;
+            }
+        }
         Ok(())
     }
 
