@@ -19,7 +19,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("In an incident", &["why", "changes", "rollback", "abort", "hold", "override-freeze"]),
     ("Environments", &["env", "fleet", "domain", "cert", "maintenance"]),
     ("Access", &["team", "grant", "service-account", "token", "secret", "whoami", "audit"]),
-("Single sign-on", &["sso", "person", "logout"]),
+    ("Single sign-on", &["sso", "person", "logout"]),
     ("Cluster", &["cluster", "backup", "upgrade"]),
     ("Roles", &["server", "runner", "agent", "gateway"]),
     ("This program", &["config", "completion", "version"]),

@@ -10,7 +10,7 @@ use super::{
         act, artifact, audit, backup, build, changes, cluster, completion, config, deploy, diff,
         doctor, env, events, fleet, forge, gateway, git_credential, git_remote, grant, history,
         image, init, instances, login, logs, pipeline, plan, preview, reconfigure, repo, restart,
-        rollback, runner, schema, secret, sso, service_account, status, team, test_results, token,
+        rollback, runner, schema, secret, service_account, sso, status, team, test_results, token,
         trigger, ui, undeploy, upgrade, validate, version, whoami, why,
     },
     context::{Context, Hooks},

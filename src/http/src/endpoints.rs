@@ -18,10 +18,10 @@ use crate::{
         blobs, builds, caches, certificates, cluster, commits, conditions, dashboard, discovery,
         distribution, domains, environments, events, flags, fleet_map, forges, gateways, git,
         grants, health, hooks, images, instances, joins, lifecycle, log_excerpts, log_lines, logs,
-        members, new_errors, overview, permissions, pipelines, placements, plans, previews, protections,
-        provenance, reconfigurations, releases, repositories, restarts, rollbacks, rollouts,
-        runners, secret_deliveries, secrets, service_logs, sessions, sign_in, single_sign_on, people, targets,
-        task_attempts, tasks, teams, test_results, tokens, triggers, why,
+        members, new_errors, overview, people, permissions, pipelines, placements, plans, previews,
+        protections, provenance, reconfigurations, releases, repositories, restarts, rollbacks,
+        rollouts, runners, secret_deliveries, secrets, service_logs, sessions, sign_in,
+        single_sign_on, targets, task_attempts, tasks, teams, test_results, tokens, triggers, why,
     },
 };
 use swell_rules::access::Permission as P;

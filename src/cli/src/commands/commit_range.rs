@@ -53,9 +53,11 @@ impl CommitRange {
         match self {
             Self::Known { to, added, dropped } => {
                 let Some(warning) = &added.warning else {
-return paragraph(to, "adds", added) + &paragraph(to, "drops", dropped);
-};
-format!("\nwarning: {}\n", human::one_line(warning, 300)) + &paragraph(to, "claims to add", added) + &paragraph(to, "claims to drop", dropped)
+                    return paragraph(to, "adds", added) + &paragraph(to, "drops", dropped);
+                };
+                format!("\nwarning: {}\n", human::one_line(warning, 300))
+                    + &paragraph(to, "claims to add", added)
+                    + &paragraph(to, "claims to drop", dropped)
             }
             Self::Unknown(why) => {
                 format!("\ncommits are not listed: {}\n", human::one_line(why, 300))
@@ -71,7 +73,12 @@ async fn only_in(
     other: &ReleaseView,
 ) -> Result<CommitsView> {
     if release.commit == other.commit && release.artifact == other.artifact {
-        return Ok(CommitsView { commits: Vec::new(), more: false, unavailable: None, warning: None });
+        return Ok(CommitsView {
+            commits: Vec::new(),
+            more: false,
+            unavailable: None,
+            warning: None,
+        });
     }
     let query =
         CommitQuery { ids: None, from: Some(parse(&other.id)?), to: Some(parse(&release.id)?) };

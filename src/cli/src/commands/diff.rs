@@ -67,7 +67,8 @@ pub(super) fn lines(context: &Context, changes: &[DifferenceView]) -> String {
 
 /// Spells out invisible characters, so that a value cannot hide a part of itself.
 fn escaped(line: &str) -> String {
-    let shown = |c: char| if c.is_ascii_graphic() { c.to_string() } else { c.escape_debug().to_string() };
+    let shown =
+        |c: char| if c.is_ascii_graphic() { c.to_string() } else { c.escape_debug().to_string() };
     line.chars().map(shown).collect()
 }
 

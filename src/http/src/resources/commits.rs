@@ -66,7 +66,9 @@ pub async fn list(
                 releases::live_or_archived(&app, to).await?,
             ];
             let upload = ends.iter().rfind(|release| release.uploaded_by.is_some());
-            warning = upload.map(|upload| format!("{} was uploaded, so its commits are only claimed", upload.id));
+            warning = upload.map(|upload| {
+                format!("{} was uploaded, so its commits are only claimed", upload.id)
+            });
 
             let ends = ends.map(|release| release.commit);
             let between = async |files: CommitFiles| {
@@ -76,7 +78,12 @@ pub async fn list(
                 let why = format!(
                     "the repository of {name} lacks a commit of these releases, or cannot be read now"
                 );
-                return Ok(Json(CommitsView { commits: Vec::new(), more: false, unavailable: Some(why), warning }));
+                return Ok(Json(CommitsView {
+                    commits: Vec::new(),
+                    more: false,
+                    unavailable: Some(why),
+                    warning,
+                }));
             };
             commits
         }
@@ -100,7 +107,8 @@ pub async fn list(
     Ok(Json(CommitsView {
         commits: commits.into_iter().map(view).collect(),
         more,
-        unavailable: None, warning,
+        unavailable: None,
+        warning,
     }))
 }
 
