@@ -79,8 +79,21 @@ async function push(trial, release, ...flags) {
   );
 }
 
+/** Returns the rollouts of a case, the newest first. */
+async function rolloutsOf(trial) {
+  return (await get(`/v1/rollouts?pipeline=${trial.name}`)).items;
+}
+
+/** A push returns when the release exists. Users who came then would find no service. */
+async function deployOld(trial) {
+  await push(trial, "old");
+  const list = () => rolloutsOf(trial);
+  const [first] = await poll(ROLLOUT_SECONDS_MAX, list, ([first]) => first?.ended);
+  if (first?.state !== "deployed") throw new Error(`the old release of ${trial.name} was not deployed`);
+}
+
 async function secondRollout(trial) {
-  const list = async () => (await get(`/v1/rollouts?pipeline=${trial.name}`)).items;
+  const list = () => rolloutsOf(trial);
   const rollouts = await poll(60, list, (rollouts) => rollouts.length > 1);
   return rollouts.at(-2).id;
 }
@@ -124,7 +137,7 @@ async function follow(trial, id, users) {
 
 async function runCase(trial) {
   await swell("pipeline", "create", trial.name, "--repo", "zoo");
-  await push(trial, "old");
+  await deployOld(trial);
   const users = new Users(process.env.ZOO_GATEWAY_PORT, `web.${trial.name}.production`, trial);
   await sleep(BEFORE_SECONDS * 1000);
 
@@ -138,7 +151,7 @@ async function runCase(trial) {
 
 /** Stops the instances of a finished case, so that they leave the machine to the others. */
 async function clear(trial) {
-  const newest = async () => (await get(`/v1/rollouts?pipeline=${trial.name}`)).items[0];
+  const newest = async () => (await rolloutsOf(trial))[0];
   const rollout = await newest();
   if (rollout.paused) await swell("abort", rollout.id);
   await poll(120, newest, (rollout) => rollout.ended);
