@@ -4,6 +4,7 @@
 //! - `protocol`: versions, limits, and the session of an agent
 //! - `desired`, `task`, `service_logs`, `processes`, `distribution`, `fleet`: between servers and
 //!   agents
+//! - `names`: what agents know about accessories, gateways and other targets
 //! - `build`: between servers and runners
 //! - `routing`: between servers and gateways
 //! - `identity`: joining the cluster
@@ -17,6 +18,7 @@ pub mod distribution;
 pub mod fleet;
 pub mod identity;
 pub mod interfaces;
+pub mod names;
 pub mod processes;
 pub mod protocol;
 pub mod routing;
