@@ -68,6 +68,7 @@ mod servers;
 mod service_secrets;
 mod services;
 mod shared_target;
+mod site;
 mod slow_clients;
 mod slow_disks;
 mod spare_gateway;

@@ -64,6 +64,16 @@ impl Machine {
         std::thread::scope(|scope| scope.spawn(entered).join().unwrap().unwrap())
     }
 
+    /// Runs `script` on this machine, asserts that it succeeds, and returns its output.
+    #[track_caller]
+    pub fn shell(&self, script: &str) -> String {
+        let mut command = Command::new("sh");
+        self.host(&mut command);
+        let output = command.args(["-ec", script]).output().unwrap();
+        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
     /// Leaves connections to `port` unanswered, like a firewall that drops packets.
     pub fn block(&self, port: u16) {
         self.ip(&format!("rule add ipproto tcp sport {port} blackhole"));

@@ -9,7 +9,7 @@ use std::{
 use serde::Deserialize;
 
 use super::refusal::Refusal;
-use swell_pipeline_file::{Port, Service};
+use swell_pipeline_file::Service;
 use swell_sandbox::shim::{is_capability, is_system_call};
 use swell_values::{
     ids::{PipelineName, ServiceName},
@@ -177,13 +177,11 @@ impl Policy {
             );
         }
 
-        for port in service.ports.values() {
-            if let Port::Fixed(port) = port
-                && !grant.ports.contains(port)
-            {
+        for (_, port) in service.fixed_ports() {
+            if !grant.ports.contains(&port) {
                 return refuse(
                     format!("the fixed port {port}"),
-                    "write \"auto\"",
+                    "write `network = \"private\"`, or write \"auto\"",
                     granted(format!("ports = [{port}]")),
                 );
             }

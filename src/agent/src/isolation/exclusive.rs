@@ -13,7 +13,7 @@ use crate::{
     config::refusal::Refusal,
     state::{attempt_key::AttemptKey, journal::Instance},
 };
-use swell_pipeline_file::{Port, Service};
+use swell_pipeline_file::Service;
 use swell_values::ids::{DeploymentId, ServiceName};
 use swell_wire::desired::DesiredRelease;
 
@@ -71,10 +71,7 @@ impl Exclusive {
 }
 
 fn resources(service: &Service) -> Vec<Resource> {
-    let ports = service.ports.values().filter_map(|port| match port {
-        Port::Fixed(number) => Some(Resource::Port(*number)),
-        Port::Auto => None,
-    });
+    let ports = service.fixed_ports().map(|(_, number)| Resource::Port(number));
     ports.chain(service.user.clone().map(Resource::User)).collect()
 }
 

@@ -27,6 +27,9 @@ pub struct ProtectionView {
     pub approvers: BTreeSet<String>,
     /// The people and service accounts whose uploaded artifacts may enter. If empty, no upload may.
     pub uploaders: BTreeSet<String>,
+    /// Whether every service and task must have a private network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub private_networks: bool,
     /// The developers who, like admins, may run commands, change flags and undeploy in the
     /// environment.
     pub operators: BTreeSet<String>,
@@ -42,6 +45,7 @@ impl ProtectionView {
             approvals: protection.approvals,
             approvers: protection.approvers,
             uploaders: protection.uploaders,
+            private_networks: protection.private_networks,
             operators: protection.operators,
         })
     }

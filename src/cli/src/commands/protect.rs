@@ -55,6 +55,9 @@ pub struct ProtectArgs {
     /// nobody]
     #[arg(long = "uploader", group = "demands", value_name = "NAME")]
     pub uploaders: Vec<String>,
+    /// Accept only releases whose services all have `network = "private"`
+    #[arg(long, group = "demands")]
+    pub private_networks: bool,
     #[command(flatten)]
     pub reason: WeakeningArgs,
 }
@@ -68,6 +71,7 @@ impl ProtectArgs {
             healthy_for_ms: self.healthy_for.unwrap_or_default().0,
             approvals: self.approvals.unwrap_or((!self.approvers.is_empty()).into()),
             approvers: self.approvers.iter().cloned().collect(),
+            private_networks: self.private_networks,
             uploaders: self.uploaders.iter().cloned().collect(),
             operators: self.operators.iter().cloned().collect(),
         }
@@ -169,6 +173,9 @@ pub(super) fn lines(
             ),
             ("uploaders", list(&protection.uploaders)),
         ]);
+        if protection.private_networks {
+            lines.push(("networks", "private only".to_owned()));
+        }
     }
     lines.push(("shares with", environment.shares_with.join(", ")));
 

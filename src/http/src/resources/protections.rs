@@ -56,6 +56,7 @@ pub async fn protect(
         approvals,
         approvers,
         uploaders,
+        private_networks,
         operators,
     } = wanted;
     let promotion = match from.map(|from| from.parse::<EnvironmentName>()) {
@@ -69,7 +70,15 @@ pub async fn protect(
         }
     };
 
-    let protection = Protection { branches, promotion, approvals, approvers, uploaders, operators };
+    let protection = Protection {
+        branches,
+        promotion,
+        approvals,
+        approvers,
+        uploaders,
+        private_networks,
+        operators,
+    };
     let action = ProtectionAction::Protect { environment: name.clone(), protection, why };
     change_policy(&app, caller, guards, &name, action.into()).await
 }

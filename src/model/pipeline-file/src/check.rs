@@ -10,7 +10,7 @@ use swell_values::{
 };
 
 use crate::{
-    Deploy, Diagnostic, PipelineFile, Port, Probe, Service, Strategy, Variable,
+    Deploy, Diagnostic, PipelineFile, Probe, Service, Strategy, Variable,
     read::{DIAGNOSTICS_MAX, nearest},
     variables,
 };
@@ -156,10 +156,9 @@ impl Checker<'_> {
         let mut taken: BTreeMap<u16, String> = BTreeMap::new();
         let file = self.file;
         for (service_name, service) in &file.service {
-            for (port_name, port) in &service.ports {
-                let Port::Fixed(number) = port else { continue };
+            for (port_name, number) in service.fixed_ports() {
                 let path = format!("service.{service_name}.ports.{port_name}");
-                if let Some(other) = taken.insert(*number, path.clone()) {
+                if let Some(other) = taken.insert(number, path.clone()) {
                     let help = Some("give it another number, or \"auto\"".to_owned());
                     self.add(
                         &path,
@@ -397,8 +396,7 @@ impl Checker<'_> {
             .iter()
             .filter(|(_, service)| service.speaks_http() && !service.can_be_split())
         {
-            let (obstacle, help) = match service.ports.iter().find(|(_, port)| **port != Port::Auto)
-            {
+            let (obstacle, help) = match service.fixed_ports().next() {
                 Some((port, _)) => (
                     "has a fixed port",
                     format!("write `{port} = \"auto\"` in the `ports` of `[service.{name}]`"),

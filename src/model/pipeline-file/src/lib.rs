@@ -43,6 +43,8 @@ pub use self::{
     proxy::{AssetGlobs, ProxySettings},
     quantities::Thousandths,
     schema::json_schema,
-    service::{INSTANCES_MAX, Limits, Port, SecretUse, Service, Signal, Start, Stop},
+    service::{
+        INSTANCES_MAX, Limits, Port, SecretUse, Service, ServiceNetwork, Signal, Start, Stop,
+    },
     task::{EnvironmentSettings, Task},
 };

@@ -61,7 +61,12 @@ pub struct Service {
     /// that matches `select`.
     #[schemars(with = "u32")]
     pub instances: Option<u32>,
-    /// The ports that the service listens on, by name.
+    /// Whether each instance has a network of its own, or uses the target's. Default: "auto" for a
+    /// service with `image`, otherwise "host".
+    #[serde(skip_serializing_if = "ServiceNetwork::is_host")]
+    pub network: ServiceNetwork,
+    /// The ports that the service listens on, by name. On the host's network, a number is a fixed
+    /// port of the target. On a private network, the target maps a port of its choice to it.
     #[schemars(with = "BTreeMap<String, Port>")]
     pub ports: BTreeMap<PortName, Port>,
     /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for a
@@ -99,6 +104,7 @@ impl Default for Service {
             pinned: None,
             select: BTreeMap::new(),
             instances: None,
+            network: ServiceNetwork::Host,
             ports: BTreeMap::new(),
             start: Start::Beside,
             env: BTreeMap::new(),
@@ -144,14 +150,45 @@ impl Service {
     /// Whether a gateway can split the service's traffic. The service must speak HTTP, and two of
     /// its instances must be able to run on one target, each with its own ports.
     pub fn can_be_split(&self) -> bool {
-        self.speaks_http()
-            && self.start == Start::Beside
-            && self.ports.values().all(|port| *port == Port::Auto)
+        self.speaks_http() && self.start == Start::Beside && !self.has_fixed_port()
+    }
+
+    /// Whether each instance has a network of its own.
+    pub fn is_private(&self) -> bool {
+        !self.network.is_host()
+    }
+
+    /// What `port` needs on the target. Every port of a private network is mapped from a lease.
+    pub fn host_port(&self, port: Port) -> Port {
+        if self.is_private() { Port::Auto } else { port }
+    }
+
+    /// The ports that need a certain number on the target.
+    pub fn fixed_ports(&self) -> impl Iterator<Item = (&PortName, u16)> {
+        self.ports.iter().filter_map(|(name, port)| match self.host_port(*port) {
+            Port::Fixed(number) => Some((name, number)),
+            Port::Auto => None,
+        })
+    }
+
+    /// Whether a port needs a certain number on the target.
+    pub fn has_fixed_port(&self) -> bool {
+        self.fixed_ports().next().is_some()
     }
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
+        Self::read_on(value, None)
+    }
+
+    /// Reads a service. `network` replaces the usual default of that key.
+    pub(super) fn read_on(value: Value<'_>, network: Option<ServiceNetwork>) -> Option<Self> {
         let section = value.section()?;
         let image = section.opt("image", |value| value.parsed::<ImageName>(r#""python:3.13""#));
+        let image = image.filter(|name| name.as_str() != "host");
+        let usual = if image.is_some() { ServiceNetwork::Auto } else { ServiceNetwork::Host };
+        let network = section
+            .or("network", network.unwrap_or(usual), |value| value.word(&ServiceNetwork::WORDS));
+
         let select =
             section.opt("select", |value| value.entries::<String>(LABELS_MAX)).unwrap_or_default();
         let ports =
@@ -160,7 +197,8 @@ impl Service {
             .into_iter()
             .filter_map(|(name, value)| Some((name, Port::read(&value)?)))
             .collect();
-        let is_fixed = ports.values().any(|port| matches!(port, Port::Fixed(_)));
+        let is_fixed =
+            network.is_host() && ports.values().any(|port| matches!(port, Port::Fixed(_)));
         let data = section.or("data", Vec::new(), read_folders);
         let start = if is_fixed || !data.is_empty() { Start::InPlace } else { Start::Beside };
         let starts = [("beside", Start::Beside), ("in-place", Start::InPlace)];
@@ -184,7 +222,8 @@ impl Service {
             stop: section
                 .or("stop", Stop { drain, ..Stop::default() }, |value| Stop::read(value, drain)),
             proxy: section.or("proxy", ProxySettings::default(), ProxySettings::read),
-            image: image.filter(|name| name.as_str() != "host"),
+            image,
+            network,
             pinned: None,
             select: select
                 .into_iter()
@@ -204,6 +243,27 @@ impl Service {
         }
         section.finish();
         Some(service)
+    }
+}
+
+/// The network that the instances of a service use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ServiceNetwork {
+    /// The target's own network.
+    Host,
+    /// A network for each instance, which reaches neither the targets nor other deployments.
+    Private,
+    /// "host" in a pipeline that version 0.1.0 created, otherwise "private".
+    Auto,
+}
+
+impl ServiceNetwork {
+    const WORDS: [(&'static str, Self); 3] =
+        [("host", Self::Host), ("private", Self::Private), ("auto", Self::Auto)];
+
+    fn is_host(&self) -> bool {
+        *self == Self::Host
     }
 }
 

@@ -48,6 +48,7 @@ pub fn check_entry<T: ReadTables>(
     }
 
     ownership::check_environment(tables, &id.pipeline, name)?;
+    check_networks(environment, release)?;
 
     let deployments = deployments_of(tables, &id.pipeline)?;
     let here = deployments.iter().find(|deployment| deployment.environment == *name);
@@ -109,6 +110,22 @@ pub fn check_entry<T: ReadTables>(
         clearance.promotion.clone_from(&protection.promotion);
     }
     Ok(clearance)
+}
+
+/// Rejects a release that uses the host's network where private networks are required. The tasks of
+/// a release without services have no other network to inherit.
+fn check_networks(environment: &Environment, release: &Release) -> Result<(), ProtectionRejection> {
+    let services = &release.file.service;
+    let on_host = services.iter().find(|(_, service)| !service.is_private());
+    let is_private = on_host.is_none() && !services.is_empty();
+    if is_private || !environment.policy.protection.private_networks {
+        return Ok(());
+    }
+    Err(ProtectionRejection::HostNetwork {
+        environment: environment.name.clone(),
+        release: release.id.clone(),
+        service: on_host.map(|(name, _)| name.to_string()),
+    })
 }
 
 /// Rejects an artifact that may contain more than its commit and what the environment has admitted.

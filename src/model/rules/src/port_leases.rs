@@ -110,8 +110,8 @@ pub(crate) fn refuse<T: ReadTables>(
     let PortRange { first, last } = target.info.ports;
     let target = target.info.name;
     let fixed = ports(release).find_map(|(service, port, kind)| match kind {
-        Port::Fixed(number) if (first..=last).contains(number) => {
-            Some((service.clone(), port.clone(), *number))
+        Port::Fixed(number) if (first..=last).contains(&number) => {
+            Some((service.clone(), port.clone(), number))
         }
         _ => None,
     });
@@ -234,16 +234,16 @@ fn first_ports(range: PortRange) -> impl Iterator<Item = u16> {
     (0..range.pairs()).map(move |pair| range.first + 2 * pair)
 }
 
-fn ports(release: &Release) -> impl Iterator<Item = (&ServiceName, &PortName, &Port)> {
+fn ports(release: &Release) -> impl Iterator<Item = (&ServiceName, &PortName, Port)> {
     let services = release.file.service.iter();
     services.flat_map(|(service, settings)| {
-        settings.ports.iter().map(move |(port, kind)| (service, port, kind))
+        settings.ports.iter().map(move |(port, kind)| (service, port, settings.host_port(*kind)))
     })
 }
 
-/// The `auto` ports of `release`.
+/// The ports of `release` that need a lease.
 pub fn auto_ports(release: &Release) -> BTreeSet<(ServiceName, PortName)> {
-    let auto = ports(release).filter(|(_, _, kind)| **kind == Port::Auto);
+    let auto = ports(release).filter(|(_, _, kind)| *kind == Port::Auto);
     auto.map(|(service, port, _)| (service.clone(), port.clone())).collect()
 }
 
@@ -325,9 +325,9 @@ impl ChunkLeases {
         let own = own_leases(tables, chunk, environment, release)?;
         let has_all = own.iter().all(|leases| (wanted - leases.first_ports.targets()).is_empty());
         let fixed = |range: &PortRange| {
-            ports(release).any(|(_, _, kind)| matches!(kind, Port::Fixed(port) if (range.first..=range.last).contains(port)))
+            ports(release).any(|(_, _, kind)| matches!(kind, Port::Fixed(port) if (range.first..=range.last).contains(&port)))
         };
-        if has_all && ports(release).all(|(_, _, kind)| *kind == Port::Auto) {
+        if has_all && ports(release).all(|(_, _, kind)| kind == Port::Auto) {
             return Ok(Self::default());
         }
 

@@ -113,8 +113,15 @@ pub(crate) fn is_stricter(before: &Protection, after: &Protection) -> bool {
 }
 
 fn requirement_losses(before: &Protection, after: &Protection) -> Vec<Loss> {
-    let Protection { branches, promotion, approvals, approvers: _, uploaders: _, operators: _ } =
-        before;
+    let Protection {
+        branches,
+        promotion,
+        approvals,
+        private_networks,
+        approvers: _,
+        uploaders: _,
+        operators: _,
+    } = before;
     let mut all = Vec::new();
     if before.is_set() && !after.is_set() {
         all.push(loss("protection", "", ["on"], ["off"]));
@@ -129,6 +136,9 @@ fn requirement_losses(before: &Protection, after: &Protection) -> Vec<Loss> {
         if new.is_none_or(|new| new.from != old.from || new.healthy_for < old.healthy_for) {
             all.push(loss("promotion", "none", [shown(old)], new.map(shown)));
         }
+    }
+    if *private_networks && !after.private_networks {
+        all.push(loss("private networks", "", ["required"], ["optional"]));
     }
     if after.approvals < *approvals {
         all.push(loss("approvals", "", [*approvals], [after.approvals]));

@@ -20,6 +20,7 @@
     approvers = [],
     operators = [],
     uploaders = [],
+    private_networks = false,
   } = $derived(present);
 
   /** `swell env protect` replaces all demands, so the command repeats the present ones. */
@@ -31,6 +32,7 @@
     ...approvers.flatMap((person) => flag("--approver", person)),
     ...operators.flatMap((person) => flag("--operator", person)),
     ...uploaders.flatMap((person) => flag("--uploader", person)),
+    ...(private_networks ? ["--private-networks"] : []),
   ]);
 
   function exactly(ms: number) {
@@ -63,6 +65,8 @@
         {/if}
         <dt>Uploaders</dt>
         <dd>{uploaders.join(", ") || "Nobody"}</dd>
+        <dt>Private networks</dt>
+        <dd>{private_networks ? "Required" : "Not required"}</dd>
         <dt>Shares targets</dt>
         <dd>{shares_with.length > 0 ? `With ${shares_with.join(", ")}` : "No"}</dd>
         <dt>Operators</dt>

@@ -98,6 +98,10 @@ pub struct Pipeline {
     /// default branch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_release: Option<u64>,
+    /// Whether images use the host's network by default, because version 0.1.0 created the
+    /// pipeline.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_host_network: bool,
     pub created_at: Timestamp,
     /// The Raft log index of the pipeline's last change, which serves as its ETag.
     pub revision: u64,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
-use swell_pipeline_file::{Port, Service};
+use swell_pipeline_file::Service;
 use swell_values::ids::{ServiceName, TargetName};
 
 use super::{Binding, BoundData, Counts};
@@ -84,7 +84,7 @@ impl Demand {
             select: settings.select.clone(),
             instances: settings.instances,
             has_data: !settings.data.is_empty(),
-            has_fixed_port: settings.ports.values().any(|port| *port != Port::Auto),
+            has_fixed_port: settings.has_fixed_port(),
         }
     }
 

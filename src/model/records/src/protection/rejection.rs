@@ -12,6 +12,8 @@ use super::Loss;
 pub enum ProtectionRejection {
     #[error("{release} was uploaded by {uploader}, who is not an uploader of {environment}")]
     Upload { environment: EnvironmentName, release: ReleaseId, uploader: String },
+    #[error("{release} uses the host's network, and {environment} requires private networks")]
+    HostNetwork { environment: EnvironmentName, release: ReleaseId, service: Option<String> },
     #[error("{release} was built with caches that {environment} had not admitted")]
     UntrustedCache { environment: EnvironmentName, release: ReleaseId, git_ref: String },
     #[error("{release} has the same content as {original}, which is quarantined in {environment}")]
@@ -55,6 +57,7 @@ impl ProtectionRejection {
     pub fn code(&self) -> &'static str {
         match self {
             Self::Upload { .. } => "upload_not_allowed",
+            Self::HostNetwork { .. } => "host_network",
             Self::UntrustedCache { .. } => "untrusted_cache",
             Self::QuarantinedCopy { .. } => "quarantined",
             Self::RollbackToCopy { .. } => "same_content",
@@ -79,6 +82,10 @@ impl ProtectionRejection {
     /// Advice on how to resolve the rejection.
     pub fn hint(&self) -> String {
         match self {
+            Self::HostNetwork { service, .. } => format!(
+                "write `network = \"private\"` in `[service.{}]`; tasks use their service's network",
+                service.as_deref().unwrap_or("NAME")
+            ),
             Self::Upload { environment, uploader, .. } => format!(
                 "push the commit so that the cluster builds it, or ask an administrator to add \
                  `--uploader {uploader}` to the protection of {environment}"

@@ -25,6 +25,9 @@ pub struct Protection {
     /// The people and service accounts whose uploaded artifacts may enter.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub uploaders: BTreeSet<String>,
+    /// Whether every service and task must have a private network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub private_networks: bool,
     /// The developers who may run commands, set flags, skip bakes, lift holds and undeploy, as
     /// administrators may.
     pub operators: BTreeSet<String>,

@@ -4,4 +4,5 @@
 //! - `pin`: the images of a release
 
 pub(crate) mod apply;
+mod network;
 pub(crate) mod pin;

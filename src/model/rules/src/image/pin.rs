@@ -40,6 +40,8 @@ pub(crate) fn pin<T: Tables>(
     base: Option<&PipelineFile>,
 ) -> Result<PipelineFile, RuleError> {
     let mut file = file.clone();
+    super::network::resolve(context.tables, pipeline, &mut file)?;
+
     for service in file.service.values_mut() {
         let mut earlier = base.into_iter().flat_map(|base| base.service.values());
         service.pinned = earlier

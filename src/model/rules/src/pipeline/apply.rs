@@ -58,6 +58,7 @@ pub(crate) fn apply<T: Tables>(
                 first_release: 1,
                 next_release: 1,
                 default_release: None,
+                keeps_host_network: false,
                 created_at: Timestamp(0),
                 revision: 0,
             };

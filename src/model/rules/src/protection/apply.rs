@@ -141,7 +141,8 @@ fn protect<T: Tables>(
     let mut environment = context.environment(name)?;
     let subject = Subject::Environment(name.clone());
     context.check_revision(&subject, environment.revision)?;
-    let Protection { branches, promotion, approvals, approvers, uploaders, operators } = protection;
+    let Protection { branches, promotion, approvals, approvers, uploaders, operators, .. } =
+        protection;
     let is_branch = |name: &String| {
         (1..=200).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == ' ')
     };
@@ -197,9 +198,16 @@ fn protect<T: Tables>(
 }
 
 /// The requirements, formatted for events.
-fn settings(
-    Protection { branches, promotion, approvals, approvers, uploaders, operators }: &Protection,
-) -> [(&'static str, String); 6] {
+fn settings(protection: &Protection) -> [(&'static str, String); 7] {
+    let Protection {
+        branches,
+        promotion,
+        approvals,
+        approvers,
+        uploaders,
+        operators,
+        private_networks,
+    } = protection;
     let promotion = promotion
         .as_ref()
         .map(|promotion| format!("{} for {}", promotion.from, promotion.healthy_for));
@@ -210,6 +218,7 @@ fn settings(
         ("approvers", joined(approvers)),
         ("uploaders", joined(uploaders)),
         ("operators", joined(operators)),
+        ("private_networks", private_networks.to_string()),
     ]
 }
 

@@ -15,6 +15,7 @@ mod data_in_place;
 mod default_team;
 mod deployment_keys;
 pub mod election;
+mod host_networks;
 mod outdated_machines;
 mod placement;
 mod protections;
@@ -41,6 +42,7 @@ pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
         data_in_place::convert,
         default_team::convert,
         protections::convert,
+        host_networks::convert,
     ];
 
     steps.iter().try_for_each(|step| step(tables))

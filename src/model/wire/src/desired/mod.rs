@@ -267,11 +267,12 @@ impl DesiredRelease {
     ) -> impl Iterator<Item = (&'r ServiceName, &'r PortName, impl ExactSizeIterator<Item = u16>)>
     {
         let ports = self.services.iter().flat_map(|(name, service)| {
-            service.settings.ports.iter().map(move |port| (name, port))
+            let settings = &service.settings;
+            settings.ports.iter().map(move |(port, kind)| (name, port, settings.host_port(*kind)))
         });
-        ports.map(move |(service, (port, kind))| {
+        ports.map(move |(service, port, kind)| {
             let (numbers, count) = match kind {
-                Port::Fixed(number) => ([*number; 2], 1),
+                Port::Fixed(number) => ([number; 2], 1),
                 Port::Auto => leased(service, port).map_or(([0; 2], 0), |pair| (pair, 2)),
             };
             (service, port, numbers.into_iter().take(count))

@@ -40,6 +40,20 @@ fn named_uploader_vouches_for_a_branch_but_not_for_later_settings() {
 }
 
 #[test]
+fn environment_can_require_private_networks() {
+    let (mut world, mut file) =
+        world(Protection { private_networks: true, ..Protection::default() });
+    let on_host = world.release(1, &file);
+    assert_eq!(world.refused(create(&on_host, Purpose::Deploy, true)), "host_network");
+
+    for service in file.service.values_mut() {
+        service.network = swell_pipeline_file::ServiceNetwork::Private;
+    }
+    let private = world.release(2, &file);
+    world.ok(create(&private, Purpose::Deploy, false));
+}
+
+#[test]
 fn copies_neither_hide_the_good_release_nor_escape_a_quarantine() {
     let (mut world, file) = World::with_fleet(1, crate::testing::FILE);
     let [good, bad] = [1, 2].map(|commit| world.deployed(commit, &file));
