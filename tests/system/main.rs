@@ -73,6 +73,7 @@ mod slow_clients;
 mod slow_disks;
 mod spare_gateway;
 mod switch_outage;
+mod test_images;
 mod tls;
 mod tokens;
 mod torture;

@@ -1,0 +1,13 @@
+#!/bin/sh
+# Before nginx starts, edits its configuration and runs the scripts that later layers have added.
+set -e
+
+if [ "$1" = nginx ]; then
+    if [ -e /proc/net/if_inet6 ]; then
+        sed -i 's/listen 80; root/listen 80; listen [::]:80; root/' /etc/nginx/conf.d/default.conf
+    fi
+    for script in $(find /docker-entrypoint.d -name '*.sh' | sort); do
+        sh "$script"
+    done
+fi
+exec "$@"
