@@ -29,6 +29,10 @@ pub enum Symptom {
     Assets,
     /// Both releases fail far more than the old one did before, which can hide a difference.
     SharedErrors,
+    /// The few addresses that carry much of the traffic get errors, unusual answers or slow ones.
+    MainClients,
+    /// The release fails more requests, but most of those could be a stranger's.
+    IgnoredErrors,
 }
 
 /// What a concern does to a rollout. More severe ones sort first.

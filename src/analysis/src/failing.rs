@@ -1,7 +1,37 @@
 //! Decides whether a deployment is failing its users, during or outside a rollout. It uses fixed
 //! thresholds, not a comparison with another release.
 
-use crate::totals::Figures;
+use crate::{
+    concern::Count,
+    totals::{Figures, Totals},
+};
+
+/// The figures of one release for [`is_failing`].
+///
+/// Main clients count in full if the release then fails, so they can show errors but hide none. A
+/// 404 on a known route is an error once nine tenths of all requests are not served, and until
+/// half of them are served again.
+pub fn health_figures(totals: &Totals, was_failing: bool) -> Figures {
+    let health = totals.health.unwrap_or_default();
+    let mut bounded = Count::failed(totals);
+    let mut main = Count::new(health.main_errors, health.main_requests);
+
+    let unserved = Count::new(totals.errors.saturating_add(totals.unusual), totals.requests);
+    let unserved_with_main = unserved.plus(Count::new(health.main_lost, health.main_requests));
+    let unserved_min = if was_failing { 0.5 } else { 0.9 };
+    if unserved_with_main.share() >= unserved_min {
+        bounded.affected = bounded.affected.saturating_add(health.lost);
+        main.affected = main.affected.saturating_add(health.main_lost);
+    }
+
+    let figures = |count: Count| Figures {
+        requests: count.requests,
+        errors: count.affected.min(count.requests),
+        ..Figures::default()
+    };
+    let in_full = figures(bounded.plus(main));
+    if is_failing(in_full, was_failing) { in_full } else { figures(bounded) }
+}
 
 /// Judges the last minute's figures. A deployment starts failing when it reaches both 10 errors and
 /// 5 % of the requests.

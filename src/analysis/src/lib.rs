@@ -8,7 +8,7 @@
 //! - `split`: weights, users and arms
 //! - `totals`, `histogram`, `recent`: counts and latencies of requests
 //! - `observation`, `ending`, `route`, `source`: one exchange, its class, its route and its sender
-//! - `profile`: what a release usually serves, how fast, and to whom
+//! - `profile`, `main_clients`: what a release usually serves, how fast, and to whom
 //! - `recorder`, `report`, `bounded`: what a gateway measures during a bake
 //! - `judge`, `limits`, `concern`, `carried`: the judgment, and what a verdict stores of it
 //! - `signal`, `signals`: the ways to compare two releases, behind one interface
@@ -30,6 +30,7 @@ mod histogram;
 mod judge;
 pub mod kayenta;
 mod limits;
+mod main_clients;
 mod observation;
 mod plain;
 mod profile;
@@ -51,7 +52,7 @@ pub use concern::{Concern, Count, Details, RouteFigures, Severity, Symptom};
 pub use contrast::{Contrast, contrast};
 pub use detectable::detectable_error_rate;
 pub use ending::{Class, Ending};
-pub use failing::is_failing;
+pub use failing::{health_figures, is_failing};
 pub use fuse::Fuse;
 pub use judge::{Assessment, Finding, Judgment, examine, judge};
 pub use limits::{Limits, REQUESTS_MIN, Rules};
@@ -63,6 +64,6 @@ pub use report::Report;
 pub use report::routes::{Examples, ROUTES_MAX, RouteReport};
 pub use route::Route;
 pub use signal::Context;
-pub use source::Source;
+pub use source::{Quota, Source, Sources};
 pub use split::{Arm, Shares, User, Weight};
 pub use totals::{Figures, Outcome, Totals};

@@ -47,9 +47,18 @@ pub struct Familiarity {
     pub has_many_sources: bool,
     /// Whether the request looks like a scanner's, so that it says nothing about the release.
     pub is_stray: bool,
+    /// Whether the request's address has carried much of the traffic, and was served well.
+    pub is_main_client: bool,
 }
 
 impl Familiarity {
+    /// Whether a route that used to be served was not found. A few clients may all be asking for an
+    /// id that does not exist, so a route with ids counts only among many addresses.
+    pub(crate) fn is_route_lost(&self, ending: Ending) -> bool {
+        ending == Ending::Status(404)
+            && self.route.is_some_and(|route| self.has_many_sources || !route.is_folded())
+    }
+
     /// The class of an exchange. Lacking a method that was never served is like a 404.
     pub fn class_of(&self, ending: Ending) -> Class {
         if ending.is_unimplemented() && self.route.is_none() {

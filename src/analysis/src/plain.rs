@@ -23,9 +23,7 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
     let old = Rate::of_old(old);
     let holds = |excused: u64| {
         let new = Rate::new(report.new.errors.saturating_sub(excused), report.new.requests);
-        new.events >= EVENTS_MIN
-            && new.share() > rules.limits.error_share_max(old.share())
-            && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
+        exceeds_limit(new, old, rules.limits)
     };
 
     // Test without the discounts first. Computing them takes far longer, and a good release rarely
@@ -36,6 +34,13 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
             &report.marks,
             rules.shares,
         )))
+}
+
+/// Whether the rate of errors `new` is above the limit, and not by chance.
+pub(crate) fn exceeds_limit(new: Rate, old: Rate, limits: Limits) -> bool {
+    new.events >= EVENTS_MIN
+        && new.share() > limits.error_share_max(old.share())
+        && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
 }
 
 /// The new release's errors that neither a burst nor one unlucky user explains. Each burst counts

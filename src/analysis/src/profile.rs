@@ -8,9 +8,10 @@ use siphasher::sip::SipHasher13;
 use crate::{
     ending::{Class, Ending},
     histogram::{Histogram, bucket_of},
+    main_clients::MainClients,
     observation::{Familiarity, Observation},
     route::Route,
-    source::{Crowd, Source},
+    source::{Crowd, Source, Sources},
 };
 
 /// No request counts as hung before it has waited this long.
@@ -42,6 +43,7 @@ const CANDIDATES: usize = 2048;
 #[derive(Debug, Clone, Default)]
 pub struct Profile {
     crowd: Crowd,
+    main_clients: MainClients,
     routes: BTreeMap<Route, Usual>,
     /// The paths whose next segment is an id, oldest first.
     collections: VecDeque<Route>,
@@ -57,9 +59,20 @@ struct Usual {
     count: u32,
     first: u64,
     last: u64,
+    last_witness: Option<Source>,
 }
 
 impl Usual {
+    /// Of several quick requests in a row from one `witness`, records only the first. A flood of
+    /// them would make the long polls of all other users look like hangs.
+    fn learn(&mut self, latency_us: u64, witness: Option<Source>, second: u64) {
+        let is_repeated = witness.is_some() && self.last_witness == witness;
+        self.last_witness = witness;
+        if !is_repeated || latency_us >= HANG_US_MIN / HANG_FACTOR {
+            self.record(latency_us, second);
+        }
+    }
+
     fn record(&mut self, latency_us: u64, second: u64) {
         self.last = second;
         self.count = self.count.wrapping_add(1);
@@ -82,6 +95,7 @@ impl Usual {
 impl Profile {
     /// Learns from an exchange of this release that ended in the Unix `second`.
     pub fn learn(&mut self, seen: &Observation<'_>, second: u64) -> Familiarity {
+        self.main_clients.note(seen.source, seen.ending, second);
         let is_success = seen.ending.is_success();
         if is_success {
             self.crowd.note(seen.source, seen.is_identified, second);
@@ -89,13 +103,14 @@ impl Profile {
             return self.familiarity(seen);
         }
 
+        let witness = self.has_many_sources().then_some(seen.source);
         let route = self.generalize(&seen.shape);
         if let Some(usual) = self.routes.get_mut(&route) {
-            usual.record(seen.latency_us.unwrap_or_default(), second);
+            usual.learn(seen.latency_us.unwrap_or_default(), witness, second);
             return self.familiarity_on(Some(route), seen);
         }
         if is_success {
-            self.discover(&route, seen.source, second);
+            self.discover(&route, witness, second);
         }
         self.familiarity(seen)
     }
@@ -104,6 +119,16 @@ impl Profile {
     pub fn familiarity(&self, seen: &Observation<'_>) -> Familiarity {
         let route = self.generalize(&seen.shape);
         self.familiarity_on(self.routes.contains_key(&route).then_some(route), seen)
+    }
+
+    /// See [`Familiarity::has_many_sources`].
+    pub fn has_many_sources(&self) -> bool {
+        self.crowd.has_many_sources()
+    }
+
+    /// See [`Familiarity::is_main_client`].
+    pub fn main_clients(&self) -> Sources {
+        self.main_clients.sources
     }
 
     /// Notes that this release has kept a request waiting. A route on which that happens from the
@@ -129,7 +154,12 @@ impl Profile {
             && !seen.is_identified
             && seen.ending.class() != Class::Served
             && self.crowd.is_often_identified();
-        Familiarity { route, has_many_sources: self.crowd.has_many_sources(), is_stray }
+        Familiarity {
+            route,
+            has_many_sources: self.has_many_sources(),
+            is_stray,
+            is_main_client: self.main_clients.sources.contains(seen.source),
+        }
     }
 
     /// Folds the members of collections.
@@ -141,8 +171,7 @@ impl Profile {
     }
 
     /// Counts a success that belongs to no known route.
-    fn discover(&mut self, shape: &Route, source: Source, second: u64) {
-        let witness = self.crowd.has_many_sources().then_some(source);
+    fn discover(&mut self, shape: &Route, witness: Option<Source>, second: u64) {
         let route = shape.fold_where(|parent, word| self.note_child(parent, word, witness));
 
         let Some(successes) = self.candidates.entry(hash(route.as_bytes()), witness) else {

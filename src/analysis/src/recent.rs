@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 
 use crate::{
+    ending::Class,
     observation::{Familiarity, Observation},
     source::Quota,
-    totals::Totals,
+    totals::{HealthCounts, Totals},
 };
 
 const SLOT_SECONDS: u64 = 5;
@@ -36,10 +37,24 @@ impl Recent {
         let quota = &mut self.quotas[class as usize];
         let is_ignored = familiarity.is_stray
             || (familiarity.has_many_sources && !quota.admit(seen.source, class));
-        match self.totals_at(second) {
-            Some(totals) if is_ignored => totals.ignore(seen, class),
-            Some(totals) => totals.count(seen, class),
-            None => {}
+        let is_lost = familiarity.is_route_lost(seen.ending);
+
+        let Some(totals) = self.totals_at(second) else { return };
+        if is_ignored {
+            totals.ignore(seen, class);
+            if familiarity.is_main_client && !familiarity.is_stray {
+                totals.add_health(HealthCounts {
+                    lost: 0,
+                    main_requests: (!seen.is_late).into(),
+                    main_errors: (class == Class::Failed).into(),
+                    main_lost: is_lost.into(),
+                });
+            }
+        } else {
+            totals.count(seen, class);
+            if is_lost {
+                totals.add_health(HealthCounts { lost: 1, ..HealthCounts::default() });
+            }
         }
     }
 

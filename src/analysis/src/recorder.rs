@@ -109,6 +109,9 @@ impl Recorder {
         if familiarity.route.is_none() {
             self.routes.postpone(&sample);
         }
+        if familiarity.is_main_client && familiarity.has_many_sources {
+            self.routes.record_main_client(&sample, self.limits);
+        }
 
         let totals = self.report.totals_mut(self.shares.arm(user));
         let is_very_slow = latency_us > Some(self.very_slow_us);
@@ -138,6 +141,7 @@ impl Recorder {
         let mut report = self.report.clone();
         report.routes = self.routes.routes();
         report.regulars = self.routes.regulars();
+        report.main_clients = self.routes.main_clients();
         if self.current != Second::default() {
             report.seconds.add(Reverse(self.second()), self.current);
         }

@@ -194,6 +194,8 @@ pub struct Report {
     /// The requests with a cookie or credentials, on all known routes together. A scanner's errors
     /// are not among them, even if it shares its address with the users.
     pub(crate) regulars: RouteReport,
+    /// All requests of main clients, while the other fields bound the weight of each address.
+    pub(crate) main_clients: RouteReport,
 }
 
 impl Report {
@@ -225,6 +227,7 @@ impl Report {
         self.unusual.merge(&other.unusual);
         self.routes.merge(&other.routes);
         self.regulars.merge(&other.regulars);
+        self.main_clients.merge(&other.main_clients);
     }
 
     /// Up to [`crate::ROUTES_MAX`] routes that the old release is known to serve, by name.
@@ -250,6 +253,14 @@ impl Report {
             }
         }
         report
+    }
+
+    /// Whether the control's failures are spread over its users, unlike those of one client that
+    /// retries a broken request. True without a control.
+    pub fn are_old_failures_widespread(&self, shares: Shares) -> bool {
+        let failed =
+            self.marks.iter().filter(|(user, _)| shares.side(*user) == Some(Side::Control));
+        2 * failed.count() >= self.control_mix.iter().count()
     }
 
     /// Whether the round must end because no more marks or draws fit. Until it ends, the report

@@ -87,6 +87,11 @@ impl Route {
         route
     }
 
+    /// Whether several paths have this route.
+    pub(crate) fn is_folded(&self) -> bool {
+        self.as_str().contains([':', '*'])
+    }
+
     /// Everything before the last segment.
     pub(crate) fn parent(&self) -> &str {
         let text = self.as_str().trim_end_matches('/');

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ending::Class;
 
-const SOURCES: usize = 256;
+pub(crate) const SOURCES: usize = 256;
 
 /// The rank of the source that sets the bound for the busier ones.
 const RANK: usize = 4;
@@ -40,6 +40,21 @@ impl Source {
     }
 }
 
+/// A set of sources.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Sources([u64; SOURCES / 64]);
+
+impl Sources {
+    /// Whether `source` is in the set.
+    pub fn contains(&self, source: Source) -> bool {
+        self.0[usize::from(source.0 / 64)] & (1 << (source.0 % 64)) != 0
+    }
+
+    pub(crate) fn insert(&mut self, source: Source) {
+        self.0[usize::from(source.0 / 64)] |= 1 << (source.0 % 64);
+    }
+}
+
 /// Who was served in the last two periods that had traffic.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Crowd {
@@ -50,7 +65,7 @@ pub(crate) struct Crowd {
 
 #[derive(Debug, Clone, Default)]
 struct Period {
-    seen: [u64; SOURCES / 64],
+    seen: Sources,
     /// The sources seen in this period or the one before it.
     sources: u32,
     requests: u64,
@@ -68,11 +83,9 @@ impl Crowd {
         self.current.requests += 1;
         self.current.identified += u64::from(is_identified);
 
-        let word = &mut self.current.seen[usize::from(source.0 / 64)];
-        let bit = 1 << (source.0 % 64);
-        if *word & bit == 0 {
-            *word |= bit;
-            let words = self.current.seen.iter().zip(self.previous.seen);
+        if !self.current.seen.contains(source) {
+            self.current.seen.insert(source);
+            let words = self.current.seen.0.iter().zip(self.previous.seen.0);
             self.current.sources = words.map(|(now, before)| (now | before).count_ones()).sum();
         }
     }
@@ -90,7 +103,7 @@ impl Crowd {
 
 /// Decides which events of one kind count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Quota {
+pub struct Quota {
     /// By source. Empty until the first event.
     usage: Vec<Usage>,
     /// The number of events of the source at [`RANK`].
@@ -107,7 +120,7 @@ struct Usage {
 
 impl Quota {
     /// Notes an event, and returns whether it counts.
-    pub(crate) fn admit(&mut self, source: Source, class: Class) -> bool {
+    pub fn admit(&mut self, source: Source, class: Class) -> bool {
         self.note(source);
         self.take(source, class)
     }

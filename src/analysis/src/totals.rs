@@ -44,9 +44,22 @@ pub struct Totals {
     pub unusual: u64,
     pub(crate) latencies: Histogram,
     /// The requests that the other fields leave out, because they look like a scanner's or exceed
-    /// the weight of their address. Decisions ignore them.
+    /// the weight of their address. They never roll a release back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ignored: Option<Ignored>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) health: Option<HealthCounts>,
+}
+
+/// What only a deployment's health depends on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HealthCounts {
+    /// The counted requests that got a 404 on a route that used to be served.
+    pub(crate) lost: u64,
+    /// The ignored requests of main clients, and the errors and such 404s among them.
+    pub(crate) main_requests: u64,
+    pub(crate) main_errors: u64,
+    pub(crate) main_lost: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +94,17 @@ impl Totals {
         if let Some(ignored) = other.ignored {
             self.add_ignored(ignored);
         }
+        if let Some(health) = other.health {
+            self.add_health(health);
+        }
+    }
+
+    pub(crate) fn add_health(&mut self, more: HealthCounts) {
+        let health = self.health.get_or_insert_default();
+        health.lost = health.lost.saturating_add(more.lost);
+        health.main_requests = health.main_requests.saturating_add(more.main_requests);
+        health.main_errors = health.main_errors.saturating_add(more.main_errors);
+        health.main_lost = health.main_lost.saturating_add(more.main_lost);
     }
 
     /// The totals of all requests, including those that decisions ignore.

@@ -125,13 +125,13 @@ pub fn comparison(arms: [&ArmView; 2]) -> String {
 /// Sentences that `report` already contains are left out.
 pub fn concerns(evidence: &TrafficEvidenceView, report: &str) -> String {
     let mut text = String::new();
-    for concern in &evidence.concerns {
+    for concern in &evidence.judgment.concerns {
         if !report.contains(&concern.summary) && concern.route.is_some() {
             text += &format!("  {}\n", human::printable(&concern.summary));
         }
     }
     text += &failing_routes(evidence);
-    if let Some(first) = evidence.concerns.first()
+    if let Some(first) = evidence.judgment.concerns.first()
         && !first.request_ids.is_empty()
     {
         text += &format!("  request ids: {}\n", human::printable(&first.request_ids.join(", ")));
@@ -141,13 +141,13 @@ pub fn concerns(evidence: &TrafficEvidenceView, report: &str) -> String {
 
 /// If the judge's concerns name no route, a line for each route on which the new release failed.
 fn failing_routes(evidence: &TrafficEvidenceView) -> String {
-    let is_named = evidence.concerns.iter().any(|concern| concern.route.is_some());
+    let is_named = evidence.judgment.concerns.iter().any(|concern| concern.route.is_some());
     let mut text = String::new();
-    if is_named || evidence.concerns.is_empty() {
+    if is_named || evidence.judgment.concerns.is_empty() {
         return text;
     }
 
-    for route in evidence.routes.iter().filter(|route| route.new.errors > 0) {
+    for route in evidence.judgment.routes.iter().filter(|route| route.new.errors > 0) {
         let name = human::printable(&route.route);
         let new = &route.new;
         let old = &route.old;

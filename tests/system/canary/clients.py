@@ -26,6 +26,13 @@ def crowd():
             list(pool.map(lambda user: get(f"127.0.1.{user % 100 + 1}", user, "/"), users))
 
 
+def customer():
+    """Many users at one address, who have a route to themselves."""
+    with ThreadPoolExecutor(4) as pool:
+        while True:
+            list(pool.map(lambda _: get("127.0.3.1", random.random(), "/export"), range(4)))
+
+
 def stranger(page):
     """Invents users, and makes the requests of those who get `page` fail."""
     while True:

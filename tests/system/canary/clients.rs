@@ -40,7 +40,8 @@ fn stranger_can_neither_get_a_good_release_rolled_back_nor_hide_a_bad_one() {
     // The stranger's errors hit the new release of one rollout, and the old release of the next.
     let _stranger = Clients::start(&dev, &["stranger", "shop 2"]);
     let good = shop.deploy(&dev, GOOD, "bake = '8s'\nwaves = ['100%']\ntraffic = ['25%']");
-    assert!(good["state"] == "deployed" && good["not_judged"].is_null(), "{good:#}");
+    let not_judged = good["not_judged"].as_str().unwrap_or_default();
+    assert!(good["state"] == "deployed" && !not_judged.contains("too few"), "{good:#}");
     wait_for_traffic(&dev, "errors", 200);
     assert_eq!(dev.get("/v1/deployments")["items"][0]["health"]["state"], "healthy");
 
@@ -53,7 +54,50 @@ fn stranger_can_neither_get_a_good_release_rolled_back_nor_hide_a_bad_one() {
 }
 
 mod full {
+    use serde_json::Value;
+
     use super::*;
+
+    fn wait_until_degraded(dev: &Dev) {
+        dev.wait_until("the deployment is degraded", |dev| {
+            dev.get("/v1/deployments")["items"][0]["health"]["state"] == "degraded"
+        });
+    }
+
+    #[test]
+    fn release_that_fails_only_a_big_customer_pauses_and_degrades_if_it_is_promoted() {
+        require_root();
+        let (dev, mut shop) = Shop::on_targets(1);
+        let _crowd = Clients::start(&dev, &["crowd"]);
+        let _customer = Clients::start(&dev, &["customer"]);
+        let bake = "bake = '75s'\nwaves = ['100%']\ntraffic = ['10%']";
+        // This bake lasts long enough for the gateway to learn who the main clients are.
+        assert_eq!(shop.deploy(&dev, GOOD, bake)["state"], "deployed");
+
+        shop.push_answering(&dev, "/export", 500, bake);
+        let is_stopped = |rollout: &Value| !rollout["paused"].is_null() || rollout["ended"] == true;
+        let rollout = shop.rollout_when(&dev, "stopped", is_stopped);
+        assert!(!rollout["paused"].is_null(), "{rollout:#}");
+        let why = dev.ok(&["why", "r3"]);
+        println!("{why}");
+        assert!(why.contains("from the busiest addresses") && why.contains("status: 500"));
+
+        dev.ok(&["promote", "r3"]);
+        wait_until_degraded(&dev);
+    }
+
+    #[test]
+    fn deployment_that_answers_everybody_with_404_is_degraded() {
+        require_root();
+        let (dev, mut shop) = Shop::on_targets(1);
+        let _crowd = Clients::start(&dev, &["crowd"]);
+        wait_for_traffic(&dev, "requests", 50);
+
+        shop.push_answering(&dev, "/", 404, "bake = '0s'");
+        assert_eq!(shop.ended(&dev)["state"], "deployed");
+        wait_until_degraded(&dev);
+        println!("{}", dev.get("/v1/deployments")["items"][0]["health"]);
+    }
 
     #[test]
     fn grpc_server_whose_calls_fail_is_rolled_back_and_a_good_one_is_deployed() {
@@ -76,7 +120,8 @@ mod full {
         let why = dev.ok(&["why", "r3"]);
         assert!(why.contains("/shop.Cart/Pay") && why.contains("INTERNAL"), "{why}");
 
-        let good = deploy(GOOD, CANARY);
+        // At 5 %, one client on a slow machine would send too few calls for a verdict.
+        let good = deploy(GOOD, "bake = '15s'\nwaves = ['100%']\ntraffic = ['50%']");
         assert!(good["state"] == "deployed" && good["not_judged"].is_null(), "{good:#}");
     }
 }

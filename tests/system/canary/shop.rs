@@ -90,6 +90,12 @@ impl Shop {
         self.push_changed(client, behavior, deploy, |file| file);
     }
 
+    /// Pushes a version that answers all paths that begin with `prefix` with `status`.
+    pub fn push_answering(&mut self, dev: &Dev, prefix: &str, status: u16, deploy: &str) {
+        let variables = format!("PREFIX = '{prefix}'\nSTATUS = '{status}'\nVERSION =");
+        self.push_changed(dev, GOOD, deploy, |file| file.replace("VERSION =", &variables));
+    }
+
     /// Like `push`, but `change` edits the pipeline file first.
     pub fn push_changed(
         &mut self,

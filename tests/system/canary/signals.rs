@@ -1,6 +1,6 @@
 //! Tests releases whose faults do not show in the overall error rate.
 
-use super::shop::{CANARY, GOOD, HOST, Shop, assert_all_get, id, users};
+use super::shop::{CANARY, HOST, Shop, assert_all_get, id, users};
 use crate::{
     harness::{Dev, require_root},
     traffic::Traffic,
@@ -8,9 +8,8 @@ use crate::{
 
 /// Pushes a version that answers all paths that begin with `prefix` with `status`.
 fn push_answering(dev: &Dev, shop: &mut Shop, prefix: &str, status: u16) {
-    let variables = format!("PREFIX = '{prefix}'\nSTATUS = '{status}'\nVERSION =");
     let deploy = format!("{CANARY}\nwaves = [1, '100%']\ntraffic = ['25%', '50%']");
-    shop.push_changed(dev, GOOD, &deploy, |file| file.replace("VERSION =", &variables));
+    shop.push_answering(dev, prefix, status, &deploy);
 }
 
 #[test]

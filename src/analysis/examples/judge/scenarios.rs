@@ -57,6 +57,8 @@ pub struct Scenario {
     pub per_second: f64,
     /// Whether each user has an address of their own.
     pub has_addresses: bool,
+    /// Whether half of the users share one address. The change then affects only them.
+    pub has_proxy: bool,
     pub noise: Noise,
     pub change: Change,
     /// The only path that the change affects, if any.
@@ -70,6 +72,7 @@ const fn good(name: &'static str, noise: Noise, description: &'static str) -> Sc
         users: 20_000,
         per_second: 100.0,
         has_addresses: false,
+        has_proxy: false,
         noise,
         change: Change::None,
         path: None,
@@ -104,6 +107,10 @@ impl Scenario {
 
     const fn every(self, seconds: f64) -> Self {
         Self { per_second: 1.0 / seconds, ..self }
+    }
+
+    const fn with_proxy(self) -> Self {
+        Self { has_proxy: true, ..self.with_addresses() }
     }
 
     const fn with_addresses(self) -> Self {
@@ -154,7 +161,7 @@ pub const BAD: [Scenario; 6] = [
 ];
 
 /// Releases of a smaller site that should pass.
-pub const SMALL_GOOD: [Scenario; 10] = [
+pub const SMALL_GOOD: [Scenario; 13] = [
     small("users from many addresses", Change::None).with_addresses(),
     small("shared outage", Change::None).with(Noise::Outage),
     small("shared outage, many addresses", Change::None).with(Noise::Outage).with_addresses(),
@@ -165,10 +172,13 @@ pub const SMALL_GOOD: [Scenario; 10] = [
     small("moved route", always(Status(301))).on("/cart"),
     small("one request in 3 s", Change::None).every(3.0),
     small("one request a minute", Change::None).every(60.0),
+    small("half of the users behind a proxy", Change::None).with_proxy(),
+    small("a proxy, and a shared outage", Change::None).with(Noise::Outage).with_proxy(),
+    small("a proxy, and stalls", Change::None).with(Noise::Stalls).with_proxy(),
 ];
 
 /// Releases of a smaller site that should be stopped.
-pub const SMALL_BAD: [Scenario; 17] = [
+pub const SMALL_BAD: [Scenario; 18] = [
     small("half 500s", errors(0.5)),
     small("a tenth 500s", errors(0.1)),
     small("a tenth 500s, and a scanner", errors(0.1)).with(Noise::Scanner),
@@ -186,4 +196,5 @@ pub const SMALL_BAD: [Scenario; 17] = [
     small("redirect loop, many addresses", always(Status(302))).with_addresses(),
     small("every answer takes 3 s", Change::Slow(1.0, 60.0)),
     small("no assets", always(Status(404))).on(ASSET),
+    small("half 500s, only behind a proxy", errors(0.5)).with_proxy(),
 ];

@@ -11,6 +11,8 @@ pub const BASELINE_SECONDS: u64 = 60;
 
 const LATENCY_MS: f64 = 50.0;
 
+const PROXY: Source = Source(0);
+
 struct Person {
     source: Source,
     user: User,
@@ -52,8 +54,13 @@ impl<'a> Traffic<'a> {
     /// The same seed gives the same users and requests.
     pub fn new(scenario: &'a Scenario, seed: u64) -> Self {
         let mut random = Rng::with_seed(User::of(&[0; 16], &seed.to_le_bytes()).0);
-        let person = |_| Person {
-            source: Source(if scenario.has_addresses { random.u8(..) } else { 0 }),
+        let is_direct = |number: usize| !(scenario.has_proxy && number.is_multiple_of(2));
+        let person = |number| Person {
+            source: if scenario.has_addresses && is_direct(number) {
+                Source(random.u8(..))
+            } else {
+                PROXY
+            },
             user: User(random.u64(..)),
             latency_factor: libm::exp(0.3 * bell(&mut random)),
             always_fails: scenario.noise == Noise::UsersWhoAlwaysFail && random.f64() < 0.01,
@@ -139,7 +146,9 @@ impl<'a> Traffic<'a> {
 
         let (path, shape) = self.paths[random.usize(..self.paths.len())];
         let mut ending = if failed { Ending::Status(500) } else { usual_ending(path, random) };
-        let is_changed = arm == Arm::New && self.scenario.path.is_none_or(|only| only == path);
+        let is_changed = arm == Arm::New
+            && self.scenario.path.is_none_or(|only| only == path)
+            && (!self.scenario.has_proxy || person.source == PROXY);
         let is_harmed = match self.scenario.change {
             Change::Ends(share, changed) if is_changed && !failed && random.f64() < share => {
                 ending = changed;

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{
-    Arm, Finding, Limits, ROUTES_MAX, Recent, Recorder, Report, Rules, Shares, Totals, User,
-    Weight, is_failing, judge,
+    Arm, Context, Finding, Limits, ROUTES_MAX, Recent, Recorder, Report, Rules, Severity, Shares,
+    Symptom, Totals, User, Weight, examine, health_figures, is_failing, judge,
 };
 
 const SHARES: Shares = Shares { weight: Weight(250_000), paired: Weight::ALL };
@@ -68,18 +68,42 @@ impl Gateway {
         }
     }
 
+    /// Counts a minute in which one address sends half of the requests, and gets `of_new` from the
+    /// new release.
+    fn serve_with_customer(&mut self, of_new: Observation<'_>) {
+        for number in 0..1500 {
+            self.serve(1, 50, 0.0);
+            match number % 4 {
+                0 => self.count(Arm::New, of_stranger(of_new)),
+                _ => self.count(Arm::Paired, of_stranger(request("GET", "/", 200))),
+            }
+        }
+    }
+
+    fn begin_bake(&mut self) {
+        self.recorder = Recorder::new(SHARES, Limits::default(), 0, Totals::default(), self.now_ms);
+    }
+
+    fn first_concern(&self) -> Option<(Symptom, Severity)> {
+        let judgment = examine(&self.recorder.report(), &rules(), &Context::default());
+        judgment.details.concerns.first().map(|concern| (concern.symptom, concern.severity))
+    }
+
     fn routes(&self) -> Vec<String> {
         self.recorder.report().routes().map(|(route, _)| route.to_string()).collect()
     }
 
     fn is_degraded(&self) -> bool {
-        is_failing(self.recent.totals(self.now_ms / 1000, 60).figures(), false)
+        is_failing(health_figures(&self.recent.totals(self.now_ms / 1000, 60), false), false)
     }
 }
 
+fn rules() -> Rules {
+    Rules { shares: SHARES, limits: Limits::default(), round: 1, groups: 1, sequential: true }
+}
+
 fn finding(report: &Report) -> Finding {
-    let limits = Limits::default();
-    judge(report, &Rules { shares: SHARES, limits, round: 1, groups: 1, sequential: true }).finding
+    judge(report, &rules()).finding
 }
 
 fn of_stranger(seen: Observation<'_>) -> Observation<'_> {
@@ -209,4 +233,69 @@ fn request_hangs_only_on_a_known_route_without_long_polls() {
     let hangs = |path, seconds| profile.is_hung(&Route::of("GET", path), seconds * SECOND_US, 60);
     assert!(hangs("/page", 5) && !hangs("/page", 4));
     assert!(!hangs("/answered", 55) && !hangs("/waiting", 55) && !hangs("/new", 55));
+}
+
+#[test]
+fn fault_that_hits_only_a_main_client_pauses() {
+    let served = request("GET", "/", 200);
+    for (answer, severity) in [
+        (served, None),
+        (request("GET", "/", 500), Some(Severity::Pause)),
+        (request("GET", "/", 401), Some(Severity::PauseAtEnd)),
+        (Observation { latency_us: Some(SECOND_US), ..served }, Some(Severity::PauseAtEnd)),
+    ] {
+        let mut gateway = Gateway::new(1);
+        gateway.serve_with_customer(served);
+        gateway.serve_with_customer(served);
+        gateway.begin_bake();
+        gateway.serve_with_customer(answer);
+
+        let expected = severity.map(|severity| (Symptom::MainClients, severity));
+        assert_eq!(gateway.first_concern(), expected, "{answer:?}");
+        assert_eq!(gateway.is_degraded(), answer.ending == Ending::Status(500));
+    }
+}
+
+#[test]
+fn failures_of_any_other_single_address_warn() {
+    let mut gateway = Gateway::new(1);
+    for _ in 0..20 {
+        gateway.serve(50, 50, 0.0);
+        gateway.count(Arm::New, of_stranger(request("POST", "/hook", 500)));
+    }
+    assert_eq!(gateway.first_concern(), Some((Symptom::IgnoredErrors, Severity::Warn)));
+}
+
+#[test]
+fn not_found_degrades_only_if_hardly_anybody_gets_a_known_route() {
+    let is_degraded = |path, served| {
+        let mut gateway = Gateway::new(1);
+        for known in ["/cart", "/jobs/1"].repeat(3) {
+            gateway.count(Arm::Paired, request("GET", known, 200));
+        }
+        gateway.serve(served, 1, 0.0);
+        for _ in 0..100 {
+            gateway.count(Arm::Paired, request("GET", path, 404));
+        }
+        gateway.is_degraded()
+    };
+    assert!(is_degraded("/cart", 0));
+    assert!(!is_degraded("/cart", 50), "one route was removed");
+    assert!(!is_degraded("/wp-login.php", 0), "a scanner visits an idle site");
+    assert!(!is_degraded("/jobs/2", 0), "a client waits for a result");
+}
+
+#[test]
+fn stranger_cannot_make_long_polls_look_like_hangs() {
+    let quick = of_stranger(request("GET", "/poll", 302));
+    let mut gateway = Gateway::new(1);
+    gateway.serve(50, 50, 0.0);
+    for source in (0..20).map(Source) {
+        gateway
+            .count(Arm::Paired, Observation { source, latency_us: Some(25 * SECOND_US), ..quick });
+    }
+    for ending in [quick.ending, Ending::Abandoned].repeat(3000) {
+        gateway.count(Arm::Paired, Observation { ending, ..quick });
+    }
+    assert!(!gateway.profile.is_hung(&quick.shape, 25 * SECOND_US, gateway.now_ms / 1000));
 }

@@ -23,6 +23,7 @@ const EARLY_MAX: usize = 1024;
 pub(super) struct RouteRecorders {
     by_route: BTreeMap<Route, RouteRecorder>,
     regulars: RouteRecorder,
+    main_clients: RouteRecorder,
     /// The latest exchanges without a route, each with its request id if it failed. A rare route
     /// may fail in the new release before the old one has served it.
     early: VecDeque<(Sample<'static>, String)>,
@@ -45,6 +46,11 @@ impl RouteRecorders {
         }
     }
 
+    /// Records an exchange without a bound on its address.
+    pub(super) fn record_main_client(&mut self, sample: &Sample<'_>, limits: Limits) {
+        self.main_clients.record(&Sample { source: None, ..*sample }, limits);
+    }
+
     /// Keeps an exchange in case its path turns out to be a route.
     pub(super) fn postpone(&mut self, sample: &Sample<'_>) {
         let Sample { user, side, second, source, .. } = *sample;
@@ -63,7 +69,9 @@ impl RouteRecorders {
     }
 
     pub(super) fn next_round(&mut self) {
-        for recorder in self.by_route.values_mut().chain([&mut self.regulars]) {
+        for recorder in
+            self.by_route.values_mut().chain([&mut self.regulars, &mut self.main_clients])
+        {
             recorder.report.marks = Bounded::default();
         }
     }
@@ -74,6 +82,10 @@ impl RouteRecorders {
 
     pub(super) fn regulars(&self) -> RouteReport {
         self.regulars.report.clone()
+    }
+
+    pub(super) fn main_clients(&self) -> RouteReport {
+        self.main_clients.report.clone()
     }
 
     fn replay(&self, route: &Route, limits: Limits) -> RouteRecorder {

@@ -2,7 +2,9 @@
 
 mod assets;
 mod failures;
+mod ignored_failures;
 mod latency;
+mod main_clients;
 mod refusals;
 mod route_failures;
 mod route_latency;
@@ -13,7 +15,7 @@ pub(crate) use self::{failures::Failures, route_failures::RouteFailures};
 use crate::signal::Signal;
 
 /// All signals. Among concerns of the same severity, those of an earlier signal are shown first.
-pub(crate) const SIGNALS: [&dyn Signal; 8] = [
+pub(crate) const SIGNALS: [&dyn Signal; 10] = [
     &Failures,
     &RouteFailures,
     &latency::Latency,
@@ -21,6 +23,8 @@ pub(crate) const SIGNALS: [&dyn Signal; 8] = [
     &assets::Assets,
     &unusual::Unusual,
     &refusals::Refusals,
+    &main_clients::MainClients,
+    &ignored_failures::IgnoredFailures,
     &shared_failures::SharedFailures,
 ];
 

@@ -60,7 +60,7 @@ impl Signal for RouteLatency {
 }
 
 /// Twice the limit for the median, and beyond the limit for most of the old release's requests.
-fn threshold_us(route: &RouteReport, limits: Limits) -> Option<f64> {
+pub(super) fn threshold_us(route: &RouteReport, limits: Limits) -> Option<f64> {
     let median = limits.slow_us(route.old.latencies.quantile(0.5)?);
     let most = limits.slow_us(route.old.latencies.quantile(0.8)?);
     Some(most.max(2.0 * median))

@@ -7,10 +7,8 @@ use swell_wire::routing::traffic::SeriesPoint;
 use utoipa::ToSchema;
 
 use super::{
-    ArmView, FindingView,
-    concern::{ConcernView, RouteTrafficView},
+    ArmView, JudgmentView,
     judgment::{Compared, millis},
-    percent,
 };
 use crate::open::Open;
 
@@ -29,26 +27,12 @@ pub struct RoundView {
     pub wave: u32,
     /// Number of the step within the wave, from 1.
     pub step: u32,
-    /// The new release's share of the traffic, in percent.
-    pub share: f64,
-    /// Name of the service.
-    pub service: String,
-    /// Region whose gateways took the measurements, if the rollout changes one region at a time.
-    pub region: Option<String>,
     /// The verdict; null while the bake runs.
     #[schema(value_type = Option<Verdict>)]
     pub verdict: Option<Open<Verdict>>,
     /// The last finding of the judge.
-    #[schema(value_type = FindingView)]
-    pub finding: Open<FindingView>,
-    /// What the judge holds against the new release, the most severe first.
-    #[serde(default)]
-    #[schema(required = true)]
-    pub concerns: Vec<ConcernView>,
-    /// Up to 12 routes: those with a concern or with failures, and then the busiest ones.
-    #[serde(default)]
-    #[schema(required = true)]
-    pub routes: Vec<RouteTrafficView>,
+    #[serde(flatten)]
+    pub judgment: JudgmentView,
     /// Up to about 180 readings, oldest first. Readings from before a change of leader are missing.
     pub points: Vec<PointView>,
 }
@@ -89,13 +73,8 @@ impl RoundView {
         Self {
             wave: wave + 1,
             step: step + 1,
-            share: percent(last.weight),
-            service: last.service.to_string(),
-            region: last.region.clone(),
             verdict: verdict.map(Open::Known),
-            finding: Open::Known(last.assessment.finding.into()),
-            concerns: ConcernView::all(last, &compared),
-            routes: RouteTrafficView::all(last, &compared),
+            judgment: JudgmentView::of(last, &compared),
             points: points.map(|point| PointView::of(point, &compared, limits)).collect(),
         }
     }

@@ -12,6 +12,8 @@ use super::{
 use crate::open::Open;
 
 /// Way in which a release is worse. `shared-errors` means that the errors of both releases jumped.
+/// `main-clients` means that the busiest addresses fare worse, and `ignored-errors` that the
+/// additional errors could be a stranger's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SymptomView {
@@ -20,6 +22,8 @@ pub enum SymptomView {
     UnusualAnswers,
     AssetsMissing,
     SharedErrors,
+    MainClients,
+    IgnoredErrors,
 }
 
 impl From<Symptom> for SymptomView {
@@ -30,6 +34,8 @@ impl From<Symptom> for SymptomView {
             Symptom::Unusual => Self::UnusualAnswers,
             Symptom::Assets => Self::AssetsMissing,
             Symptom::SharedErrors => Self::SharedErrors,
+            Symptom::MainClients => Self::MainClients,
+            Symptom::IgnoredErrors => Self::IgnoredErrors,
         }
     }
 }

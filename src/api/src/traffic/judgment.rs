@@ -21,6 +21,7 @@ use swell_values::{
 /// The evidence of a bake during maintenance.
 pub(crate) const MAINTENANCE: &str = "not judged, because users got the maintenance page";
 
+const IGNORED_ERRORS: &str = "most of these failures were not judged, because they hit only a few addresses or unknown routes";
 const SHARED_ERRORS: &str = "the errors of both releases jumped, which can hide a difference";
 
 /// The two releases that a sentence compares.
@@ -110,6 +111,9 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
     if concerns.iter().any(|concern| concern.symptom == Symptom::SharedErrors) {
         text += &format!("; {SHARED_ERRORS}");
     }
+    if let Some(ignored) = ignored_errors(evidence) {
+        text += &format!("; {}", concern(ignored, evidence, compared));
+    }
     if let Some(region) = &evidence.region {
         text += &format!(", measured in {region}");
     }
@@ -127,6 +131,11 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
         );
     }
     text
+}
+
+/// The warning about failures that did not count, unless the judge found something else.
+fn ignored_errors(evidence: &TrafficEvidence) -> Option<&Concern> {
+    evidence.details.concerns.first().filter(|concern| concern.symptom == Symptom::IgnoredErrors)
 }
 
 /// Describes a bake by its totals. Verdicts of version 0.1.0 have nothing else.
@@ -197,6 +206,12 @@ pub fn concern(concern: &Concern, evidence: &TrafficEvidence, compared: &Compare
             requests.saturating_sub(affected)
         ),
         Symptom::SharedErrors => SHARED_ERRORS.to_owned(),
+        Symptom::MainClients => format!(
+            "{new} failed, refused or delayed {of_new} from the busiest addresses, and {old} {of_old}{when}"
+        ),
+        Symptom::IgnoredErrors => {
+            format!("in all, {new} failed {of_new} and {old} {of_old}{when}, but {IGNORED_ERRORS}")
+        }
     }
 }
 
@@ -230,7 +245,11 @@ fn traffic_hint(traffic: &TrafficEvidence, rollout: &RolloutHead, logs: &str) ->
     };
 
     Some(match symptom {
-        Symptom::Errors => crate::processes::errors_hint(service, rollout),
+        Symptom::Errors | Symptom::IgnoredErrors => crate::processes::errors_hint(service, rollout),
+        Symptom::MainClients => format!(
+            "find the addresses in the gateways' access logs; if they are a stranger's, go on with `swell promote {}`",
+            rollout.id
+        ),
         Symptom::Latency if traffic.details.severity() == Some(Severity::Pause) => {
             format!("find out what slows the route down; {accept}")
         }
@@ -448,6 +467,15 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
         parts.push(format!("it failed {} in that time", failed_of(errors, all)));
     }
 
+    let ignored = bakes.iter().rev().find_map(|evidence| match evidence {
+        Evidence::Traffic(traffic) => ignored_errors(traffic),
+        _ => None,
+    });
+    if let Some(Concern { new, .. }) = ignored {
+        let failed = failed_of(new.affected, new.requests);
+        parts.push(format!("{release} failed {failed} in a bake, but {IGNORED_ERRORS}"));
+    }
+
     if let count @ 1.. =
         bakes.iter().filter(|evidence| matches!(evidence, Evidence::GatewaysSilent { .. })).count()
     {
@@ -513,6 +541,9 @@ pub fn event_sentence(event: &Event) -> Option<String> {
                 "the new release gave far more unusual answers than the old release{route}{examples}"
             )
         }
+        (_, "main-clients") => format!(
+            "the new release served the busiest addresses worse than the old release{examples}"
+        ),
         (_, "assets-missing") => "the new release served none of its assets".to_owned(),
         (_, "not-judged") if number(DataKey::Failed) > 0 => {
             format!("not judged: the new release failed {failed}")

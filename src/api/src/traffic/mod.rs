@@ -145,6 +145,7 @@ pub enum FindingView {
     SuspectSlower,
     UnusualAnswers,
     AssetsMissing,
+    WorseForMainClients,
     Leaning,
     TooFewRequests,
     Fine,
@@ -153,15 +154,22 @@ pub enum FindingView {
 impl From<Finding> for FindingView {
     fn from(finding: Finding) -> Self {
         match finding {
-            Finding::Worse(Symptom::Errors | Symptom::SharedErrors) => Self::MoreErrors,
+            Finding::Worse(Symptom::Errors | Symptom::SharedErrors | Symptom::IgnoredErrors) => {
+                Self::MoreErrors
+            }
             Finding::Worse(Symptom::Latency) => Self::Slower,
-            Finding::Suspect(Symptom::Errors | Symptom::SharedErrors) => Self::SuspectMoreErrors,
+            Finding::Suspect(Symptom::Errors | Symptom::SharedErrors | Symptom::IgnoredErrors) => {
+                Self::SuspectMoreErrors
+            }
             Finding::Suspect(Symptom::Latency) => Self::SuspectSlower,
             Finding::Worse(Symptom::Unusual) | Finding::Suspect(Symptom::Unusual) => {
                 Self::UnusualAnswers
             }
             Finding::Worse(Symptom::Assets) | Finding::Suspect(Symptom::Assets) => {
                 Self::AssetsMissing
+            }
+            Finding::Worse(Symptom::MainClients) | Finding::Suspect(Symptom::MainClients) => {
+                Self::WorseForMainClients
             }
             Finding::Leaning => Self::Leaning,
             Finding::TooFewRequests => Self::TooFewRequests,
@@ -170,9 +178,9 @@ impl From<Finding> for FindingView {
     }
 }
 
-/// The judge's finding from users' requests, with the metrics behind it.
+/// The judge's finding about one service in one bake.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct TrafficEvidenceView {
+pub struct JudgmentView {
     /// Name of the service.
     pub service: String,
     /// Region whose gateways took the measurements, if the rollout changes one region at a time.
@@ -182,11 +190,6 @@ pub struct TrafficEvidenceView {
     /// Finding of the judge.
     #[schema(value_type = FindingView)]
     pub finding: Open<FindingView>,
-    /// Requests of the new release.
-    pub new: ArmView,
-    /// Requests to the old release. At a share of 100, these are from its last minutes before the
-    /// switch.
-    pub old: ArmView,
     /// What the judge holds against the new release, the most severe first.
     #[serde(default)]
     #[schema(required = true)]
@@ -197,10 +200,8 @@ pub struct TrafficEvidenceView {
     pub routes: Vec<RouteTrafficView>,
 }
 
-impl TrafficEvidenceView {
-    /// The evidence about the releases `compared`.
-    pub fn of(evidence: &TrafficEvidence, compared: &Compared) -> Self {
-        let (new, old) = ArmView::both(&evidence.assessment, compared);
+impl JudgmentView {
+    fn of(evidence: &TrafficEvidence, compared: &Compared) -> Self {
         Self {
             service: evidence.service.to_string(),
             region: evidence.region.clone(),
@@ -208,9 +209,28 @@ impl TrafficEvidenceView {
             finding: Open::Known(evidence.assessment.finding.into()),
             concerns: ConcernView::all(evidence, compared),
             routes: RouteTrafficView::all(evidence, compared),
-            new,
-            old,
         }
+    }
+}
+
+/// The judge's finding from users' requests, with the metrics behind it.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TrafficEvidenceView {
+    /// The finding.
+    #[serde(flatten)]
+    pub judgment: JudgmentView,
+    /// Requests of the new release.
+    pub new: ArmView,
+    /// Requests to the old release. At a share of 100, these are from its last minutes before the
+    /// switch.
+    pub old: ArmView,
+}
+
+impl TrafficEvidenceView {
+    /// The evidence about the releases `compared`.
+    pub fn of(evidence: &TrafficEvidence, compared: &Compared) -> Self {
+        let (new, old) = ArmView::both(&evidence.assessment, compared);
+        Self { judgment: JudgmentView::of(evidence, compared), new, old }
     }
 }
 

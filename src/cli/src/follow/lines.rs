@@ -204,7 +204,7 @@ pub fn verdict(record: &VerdictView, once: &mut Once) -> String {
     let share = record
         .traffic
         .as_ref()
-        .map(|traffic| format!(" at {} of the traffic", traffic::share(traffic.share)));
+        .map(|traffic| format!(" at {} of the traffic", traffic::share(traffic.judgment.share)));
     let evidence = match record.verdict {
         Open::Known(Verdict::Pass | Verdict::Overridden) => format!(": {}", record.evidence),
         _ => once.cause(&record.evidence),

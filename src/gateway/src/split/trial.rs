@@ -11,7 +11,8 @@ use std::{
 
 use hyper::HeaderMap;
 use swell_analysis::{
-    Arm, Class, Ending, Familiarity, Fuse, Observation, Recorder, Route, Shares, User, Weight,
+    Arm, Class, Ending, Familiarity, Fuse, Observation, Recorder, Route, Shares, Sources, User,
+    Weight,
 };
 use swell_records::rollout::Split;
 use swell_system::clock::unix_ms;
@@ -60,6 +61,8 @@ pub struct LiveTrial {
     is_fuse_active: bool,
     /// The old release's meter, whose profile is the standard for both releases.
     old: Arc<ReleaseMeter>,
+    /// Those from before the trial, so that a stranger cannot become one by looking for the canary.
+    main_clients: Sources,
     old_assets: AssetMeter,
     new_assets: AssetMeter,
 }
@@ -73,11 +76,11 @@ struct AssetMeter {
 
 impl AssetMeter {
     fn start(meter: Arc<ReleaseMeter>) -> Self {
-        Self { at_start: meter.total().assets, meter }
+        Self { at_start: meter.judged_assets(), meter }
     }
 
     fn read(&self) -> AssetCounts {
-        self.meter.total().assets.since(self.at_start)
+        self.meter.judged_assets().since(self.at_start)
     }
 }
 
@@ -148,6 +151,10 @@ impl LiveTrial {
             fuse: before.map_or_else(|| SharedFuse::new(meters), |before| Arc::clone(&before.fuse)),
             is_fuse_active: split.has_fuse && !split.is_irreversible && has_both_arms,
             old: meters.of(service, &split.old),
+            main_clients: match before {
+                Some(before) => before.main_clients,
+                None => meters.of(service, &split.old).main_clients(),
+            },
             old_assets: match before {
                 Some(before) => before.old_assets.clone(),
                 None => AssetMeter::start(meters.of(service, &split.old)),
@@ -212,6 +219,7 @@ impl LiveTrial {
             familiarity = self.old.familiarity(seen);
             familiarity.has_many_sources |= has_many_sources;
         }
+        familiarity.is_main_client = self.main_clients.contains(seen.source);
 
         if let Some(bake) = &self.bake {
             lock(&bake.recorder).observe(user, seen, &familiarity, now_ms);

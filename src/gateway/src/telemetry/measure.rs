@@ -8,7 +8,9 @@ use std::{
     },
 };
 
-use swell_analysis::{Ending, Familiarity, Observation, Profile, Recent, Route, Totals};
+use swell_analysis::{
+    Class, Ending, Familiarity, Observation, Profile, Quota, Recent, Route, Source, Sources, Totals,
+};
 use swell_system::clock::unix_ms;
 use swell_values::{ids::ReleaseId, service::ServiceKey, units::Millis};
 use swell_wire::routing::{
@@ -51,6 +53,9 @@ struct Counted {
     /// Users' exchanges since the gateway started, by class.
     outcomes: [u64; 3],
     profile: Profile,
+    /// The requests for assets, without the misses that exceed the weight of their address.
+    judged_assets: AssetCounts,
+    asset_misses: Quota,
     /// The time of the latest attempt, in seconds since 1970.
     latest: u64,
 }
@@ -120,8 +125,24 @@ impl ReleaseMeter {
     }
 
     /// Adds the outcome of a request for an asset.
-    pub fn count_assets(&self, counts: AssetCounts) {
-        lock(&self.0).total.assets.merge(counts);
+    pub fn count_assets(&self, counts: AssetCounts, source: Source) {
+        let mut counted = lock(&self.0);
+        counted.total.assets.merge(counts);
+
+        let is_bounded = counts.served == 0 && counted.profile.has_many_sources();
+        if !is_bounded || counted.asset_misses.admit(source, Class::Unusual) {
+            counted.judged_assets.merge(counts);
+        }
+    }
+
+    /// The requests for assets that count for the judge, since the gateway started.
+    pub fn judged_assets(&self) -> AssetCounts {
+        lock(&self.0).judged_assets
+    }
+
+    /// See [`Profile::main_clients`].
+    pub fn main_clients(&self) -> Sources {
+        lock(&self.0).profile.main_clients()
     }
 
     /// Counts since the gateway started.
@@ -271,6 +292,23 @@ mod tests {
             |one: RecentTraffic| (one.release.is_some(), one.totals.requests, one.totals.errors);
         let recent: Vec<_> = meters.recent().into_iter().map(figures).collect();
         assert_eq!(recent, [(true, 1, 1), (false, 1, 1)]);
+    }
+
+    #[test]
+    fn stranger_who_invents_assets_counts_once_for_the_judge() {
+        let missing = AssetCounts { missing: 1, ..AssetCounts::default() };
+        let meter = ReleaseMeter::default();
+        for source in (0..20).map(Source) {
+            meter.count(
+                0,
+                None,
+                &Observation { source, ..Observation::of(Ending::Status(200), None) },
+            );
+        }
+
+        (0..100).for_each(|_| meter.count_assets(missing, Source(255)));
+        (0..20).for_each(|user| meter.count_assets(missing, Source(user)));
+        assert_eq!((meter.judged_assets().missing, meter.total().assets.missing), (21, 120));
     }
 
     #[test]

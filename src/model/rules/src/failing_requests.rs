@@ -1,6 +1,6 @@
 //! Decides whether a deployment fails its users' requests, what causes that, and what would help.
 
-use swell_analysis::{Figures, is_failing};
+use swell_analysis::{Figures, health_figures, is_failing};
 use swell_records::{
     failing_requests::{FailingRequests, RequestFault},
     fleet::EnvironmentAction,
@@ -55,7 +55,7 @@ fn judge(
     let mut unserved = 0;
     let mut all = Figures::default();
     for (release, totals) in recent.by_serving_release(deployment) {
-        let figures = totals.figures();
+        let figures = health_figures(totals, before.is_some());
         match release {
             Some(release) => releases.push((release, figures)),
             None if has_replaced_instances(deployment, now) => continue,

@@ -7,6 +7,7 @@ use hyper::{
     HeaderMap, Method,
     header::{self, HeaderName},
 };
+use swell_analysis::Source;
 use swell_wire::routing::measurement::AssetCounts;
 use tokio::time::{Instant, timeout};
 
@@ -67,7 +68,7 @@ pub async fn recover(exchange: &mut Exchange<'_>, routed: &mut Routed, answered:
         return;
     }
     if asset.is_served_by(&answered.response) {
-        return first.meter.count_assets(SERVED);
+        return first.meter.count_assets(SERVED, Source::of(exchange.client));
     }
     if !asset.is_missed_by(&answered.response) {
         return;
@@ -76,11 +77,11 @@ pub async fn recover(exchange: &mut Exchange<'_>, routed: &mut Routed, answered:
     // Boxed, so that other requests need not move its large future.
     match Box::pin(ask_others(exchange, routed, asset, &first)).await {
         Some(found) => {
-            first.meter.count_assets(FALLBACK);
+            first.meter.count_assets(FALLBACK, Source::of(exchange.client));
             answered.tally.recovered();
             *answered = found;
         }
-        None => first.meter.count_assets(MISSING),
+        None => first.meter.count_assets(MISSING, Source::of(exchange.client)),
     }
 }
 
@@ -113,7 +114,7 @@ async fn ask_others(
             if had_query {
                 caching::forbid_storing(answered.response.headers_mut());
             }
-            other.meter.count_assets(SERVED);
+            other.meter.count_assets(SERVED, Source::of(exchange.client));
             exchange.instance = Some(other);
             return Some(answered);
         }

@@ -262,6 +262,22 @@ fn fix_for_an_outage_ends_its_bake_at_the_minimum_and_must_show_itself_again_in_
 }
 
 #[test]
+fn one_client_that_retries_a_broken_request_is_no_outage() {
+    let deploy = baking("bake = '1h'");
+    let shares = deploy.split().at_gateway("").shares;
+    let control = |number| User(u64::from(shares.weight.0) + number);
+    let mut recorder = Recorder::new(shares, Default::default(), 0, Totals::default(), 0);
+    for second in 0..30 {
+        recorder.record(User(second), GOOD, second * 1000);
+        recorder.record(control(second), GOOD, second * 1000);
+        (0..5).for_each(|_| recorder.record(control(0), FAILED, second * 1000));
+    }
+
+    let report = TrialReport { report: recorder.report(), ..recorded(&deploy, FINE, 30) };
+    assert_eq!(action(&deploy, &readings(&deploy, &report, 30), 30), None);
+}
+
+#[test]
 fn idle_bake_grows_with_the_first_request_and_lasts_while_all_requests_have_failed() {
     let mut deploy = baking("bake = '1m'\ntraffic = ['12%', '50%']");
     let mut rollout = deploy.world.rollout(deploy.id);

@@ -56,7 +56,10 @@ impl EventReason for Evidence {
                 let Assessment { finding, new, .. } = traffic.assessment;
                 let reason = match finding {
                     Finding::Worse(symptom) | Finding::Suspect(symptom) => match symptom {
-                        Symptom::Errors | Symptom::SharedErrors => "more-errors",
+                        Symptom::Errors | Symptom::SharedErrors | Symptom::IgnoredErrors => {
+                            "more-errors"
+                        }
+                        Symptom::MainClients => "main-clients",
                         Symptom::Latency => "slower",
                         Symptom::Unusual => "unusual-answers",
                         Symptom::Assets => "assets-missing",

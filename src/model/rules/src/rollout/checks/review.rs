@@ -91,7 +91,9 @@ pub(super) fn review<T: ReadTables>(
 
     let results = assess(&[], rollout, split, &reading.traffic);
     let may_pass = reading.silent.is_empty() && rollout.paused.is_none();
-    if let Some(fix) = evidence_of_fix(&results) {
+    if let Some(fix) = evidence_of_fix(&results)
+        && is_widespread(fix, split, &reading.traffic)
+    {
         return if may_pass { pass_fix(tables, rollout, elapsed, fix) } else { Ok(Reviewed::Wait) };
     }
 
@@ -160,6 +162,13 @@ fn evidence_of_fix(results: &[TrafficEvidence]) -> Option<&TrafficEvidence> {
         return None;
     }
     results.iter().max_by_key(|result| result.assessment.old.errors)
+}
+
+/// One client that retries a broken request can cause most of the errors, but that is no outage.
+fn is_widespread(outage: &TrafficEvidence, split: &Split, traffic: &TrialTraffic) -> bool {
+    let shares = split.at_gateway(outage.region.as_deref().unwrap_or_default()).shares;
+    let report = traffic.reports.get(&(outage.service.clone(), outage.region.clone()));
+    report.is_some_and(|report| report.are_old_failures_widespread(shares))
 }
 
 /// Each step must show the fix again, because an old release that is only overloaded recovers when

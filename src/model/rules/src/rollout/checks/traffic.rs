@@ -159,9 +159,13 @@ fn rank(result: &TrafficEvidence) -> u8 {
     }
 }
 
-/// Whether both releases fail so much that a difference between them may not show.
+/// Whether a difference may not show, because both releases fail or because failures were ignored.
 fn is_obscured(result: &TrafficEvidence) -> bool {
-    result.details.concerns.iter().any(|concern| concern.symptom == Symptom::SharedErrors)
+    result
+        .details
+        .concerns
+        .iter()
+        .any(|concern| matches!(concern.symptom, Symptom::SharedErrors | Symptom::IgnoredErrors))
 }
 
 /// The verdict of the analysis, if it is due. Partial data may fail a release; a pass needs fresh
