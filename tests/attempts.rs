@@ -397,6 +397,7 @@ impl Place {
             build,
             attempt,
             access: Default::default(),
+            allowed_sources: Default::default(),
             file: "swell.toml".into(),
             source: GitSource { url, token: None },
         }

@@ -153,6 +153,13 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
         "/deep` refuses access",
     );
 
+    // Nor for a pipeline whose own secret only has the name of the right one.
+    fs::write(file("guess"), "a-wrong-token").unwrap();
+    ok(&format!("pipeline create thief --url {https}/lib"));
+    ok(&format!("secret set token --file {} --pipeline thief --host {https_host}", file("guess")));
+    ok(&format!("pipeline edit thief --login {https} --login-secret token"));
+    assert_build(&client, json!({ "pipeline": "thief", "commit": of_lib }), "/lib` refuses access");
+
     // The same two repositories, now hosted by the cluster, with their LFS files on another server.
     let lfs = format!("[lfs]\nurl = {https}/lib.git/info/lfs\n");
     deep.write(".lfsconfig", &lfs).commit("name the LFS server");

@@ -14,8 +14,8 @@ use crate::{
     error::GitError,
     files,
 };
-use swell_records::pipeline::{Address, OpenLogins, Transport};
-use swell_values::units::ByteSize;
+use swell_records::pipeline::{Address, AllowedSources, OpenLogins, Transport};
+use swell_values::{ids::PipelineName, units::ByteSize};
 
 /// The ssh command. It ignores the settings, keys and agent of the user who runs this process.
 /// Git's shell expands the variables.
@@ -126,6 +126,8 @@ pub(crate) struct Remote {
 pub(crate) struct Sources {
     roots: Vec<Address>,
     credentials: Vec<Remote>,
+    /// The addresses to which `roots` and `credentials` apply.
+    allowed: AllowedSources,
     /// Credentials of one pipeline.
     logins: Vec<Remote>,
     authorities: Option<PathBuf>,
@@ -158,12 +160,17 @@ impl Sources {
         Ok(sources)
     }
 
-    pub fn with_logins(&self, opened: OpenLogins) -> Result<Self, GitError> {
+    pub fn with_logins(
+        &self,
+        pipeline: &PipelineName,
+        opened: OpenLogins,
+    ) -> Result<Self, GitError> {
         let mut logins = Vec::new();
         for (login, value) in opened {
             let known_hosts: String =
                 login.host_keys.iter().map(|key| format!("* {key}\n")).collect();
-            let origin = format!("secret {}", login.secret);
+            // Another pipeline can have a different secret of the same name.
+            let origin = format!("secret {pipeline}/{}", login.secret);
             logins.push(Remote::private(
                 login.address.parse()?,
                 &origin,
@@ -176,7 +183,11 @@ impl Sources {
     }
 
     pub fn anonymous(&self) -> Self {
-        Self { roots: self.roots.clone(), authorities: self.authorities.clone(), ..Self::default() }
+        Self { credentials: Vec::new(), logins: Vec::new(), ..self.clone() }
+    }
+
+    pub fn limited_to(&self, allowed: AllowedSources) -> Self {
+        Self { allowed, ..self.clone() }
     }
 
     /// Checks that `url` is allowed, and finds its credential. Only the text of `url` is examined,
@@ -185,11 +196,13 @@ impl Sources {
     pub fn remote(&self, url: &str) -> Result<Remote, GitError> {
         let address: Address = url.parse()?;
         let root = self.roots.iter().find(|root| address.is_below(root));
-        let credential = [&self.logins, &self.credentials].into_iter().find_map(|credentials| {
-            let above =
-                credentials.iter().filter(|credential| address.is_below(&credential.address));
-            above.max_by_key(|credential| credential.address.as_str().len())
-        });
+        let mut credential = closest(&self.logins, &address);
+        if self.allowed.contains(address.as_str()) {
+            credential = credential.or_else(|| closest(&self.credentials, &address));
+        } else if root.is_some() && credential.is_none() {
+            let why = format!("`{address}` is not among the sources of the pipeline's team");
+            return Err(GitError::Unusable(why));
+        }
         let authorities = self.authorities.clone();
 
         let access = match (address.transport(), root, credential) {
@@ -207,6 +220,12 @@ impl Sources {
         };
         Ok(Remote { address, identity: String::new(), access, authorities })
     }
+}
+
+/// The credential whose address is the longest prefix of `address`.
+fn closest<'c>(credentials: &'c [Remote], address: &Address) -> Option<&'c Remote> {
+    let above = credentials.iter().filter(|credential| address.is_below(&credential.address));
+    above.max_by_key(|credential| credential.address.as_str().len())
 }
 
 fn prefix(text: &str, transports: &[Transport], example: &str) -> Result<Address, String> {
@@ -396,5 +415,33 @@ impl Remote {
             ]);
         }
         command.envs([("GIT_CONFIG_COUNT", config.len().to_string())])
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_and_roots_of_the_site_apply_only_to_allowed_addresses() {
+        let host = "https://h".parse().unwrap();
+        let site = Sources {
+            roots: vec!["/srv".parse().unwrap(), "http://h".parse().unwrap()],
+            credentials: vec![Remote::private(host, "file", None, Vec::new(), Vec::new())],
+            ..Sources::default()
+        };
+        let own = ["https://h/pay", "file:///srv/pay"].map(str::to_owned);
+        let limited = site.limited_to(AllowedSources::Below(own.into()));
+        let access = |url| limited.remote(url).unwrap().access;
+
+        assert!(matches!(access("https://h/pay/lib"), Access::Password { .. }));
+        assert!(matches!(access("https://h/payroll"), Access::Anonymous));
+        assert!(matches!(access("/srv/pay/lib"), Access::Root(_)));
+        for url in ["/srv/search", "file:///srv/search", "http://h/search"] {
+            assert!(site.remote(url).is_ok(), "{url}");
+            assert!(limited.remote(url).is_err(), "{url}");
+            assert!(limited.anonymous().remote(url).is_err(), "{url}");
+        }
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use swell_records::{build::Build, pipeline::SourceAccess};
+use swell_records::{
+    build::Build,
+    pipeline::{AllowedSources, SourceAccess},
+};
 use swell_sandbox::{isolation::Level, runtime::ShimRuntime};
 use swell_wire::build::{caps::BuildCaps, network::NetworkSettings};
 
@@ -26,6 +29,8 @@ pub struct AttemptJob {
     pub file: String,
     pub source: GitSource,
     pub access: SourceAccess,
+    /// The submodules and LFS servers for which this runner may use its own credentials and roots.
+    pub allowed_sources: AllowedSources,
 }
 
 /// How attempts are run on this machine.

@@ -24,7 +24,7 @@ use swell_records::{
 use swell_system::error_chain::chain;
 
 const SUBMODULE_HINT: &str = "correct it in .gitmodules and push its commit, or leave it out with `update = none` there; an admin gives \
-                              access with `swell pipeline edit` (--login, --submodule-repos)";
+                              access with `swell pipeline edit` (--login, --submodule-repos) or `swell team allow` (--source)";
 const LFS_HINT: &str = "push the files with `git lfs push --all`, or leave them out with `lfs.fetchexclude` in .lfsconfig; a hosted \
                         repository needs an `lfs.url` there, and the runner git-lfs";
 
@@ -75,7 +75,9 @@ impl Run {
         match fetch_logins(&*self.context.cluster, self.key(), self.context.options.fetch_timeout)
             .await
         {
-            Ok(logins) => self.context.mirrors.with_logins(logins).map_err(stop_for),
+            Ok(logins) => {
+                self.context.mirrors.with_logins(&self.job.build.pipeline, logins).map_err(stop_for)
+            }
             Err(ClusterError::Fenced) => Err(Stop::Fenced),
             Err(ClusterError::Refused(why)) => Err(failed(
                 why,
@@ -97,9 +99,9 @@ impl Run {
             root.mirror.add_history(&root.commit, &root.folder).await.map_err(stop_for)?;
         }
 
-        // In a fork, an untrusted author chose the addresses, so use no credentials.
-        let mirrors =
-            &if self.job.build.is_of_fork() { mirrors.anonymous() } else { mirrors.clone() };
+        // The commit's author chose all further addresses. That of a fork gets no credentials.
+        let limited = mirrors.limited_to(self.job.allowed_sources.clone());
+        let mirrors = &if self.job.build.is_of_fork() { limited.anonymous() } else { limited };
         let mut parents = vec![root];
         let mut count = 0;
         let mut bytes = 0;

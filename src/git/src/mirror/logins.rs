@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::Mirrors;
 use crate::error::GitError;
-use swell_records::pipeline::{OpenLogins, Pipeline};
+use swell_records::pipeline::{AllowedSources, OpenLogins, Pipeline};
+use swell_values::ids::PipelineName;
 use swell_wire::interfaces::SecretSource;
 
 impl Mirrors {
@@ -19,16 +20,25 @@ impl Mirrors {
         let Some(login) = pipeline.source_login() else { return Ok(self.clone()) };
         let Some(secrets) = &self.secrets else { return Ok(self.clone()) };
         let value = secrets.open(&login.secret, login.purpose(&pipeline.name)).await;
-        self.with_logins(vec![(
-            login.clone(),
-            value.map_err(|error| GitError::Login(Box::new(error)))?,
-        )])
+        self.with_logins(
+            &pipeline.name,
+            vec![(login.clone(), value.map_err(|error| GitError::Login(Box::new(error)))?)],
+        )
     }
 
     /// Returns the same mirrors with `logins`, which take precedence over the operator's
     /// credentials. Errors: `Address`.
-    pub fn with_logins(&self, logins: OpenLogins) -> Result<Self, GitError> {
-        Ok(Self { sources: Arc::new(self.sources.with_logins(logins)?), ..self.clone() })
+    pub fn with_logins(
+        &self,
+        pipeline: &PipelineName,
+        logins: OpenLogins,
+    ) -> Result<Self, GitError> {
+        Ok(Self { sources: Arc::new(self.sources.with_logins(pipeline, logins)?), ..self.clone() })
+    }
+
+    /// The same mirrors, with the operator's credentials and roots only for `allowed` addresses.
+    pub fn limited_to(&self, allowed: AllowedSources) -> Self {
+        Self { sources: Arc::new(self.sources.limited_to(allowed)), ..self.clone() }
     }
 
     /// The same mirrors without any login or credential.

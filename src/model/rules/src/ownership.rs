@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use swell_records::{
     event::{DataKey, EventKind},
     image::{ImageByName, find_stored},
-    pipeline::Source,
+    pipeline::{AllowedSources, Pipeline, Source},
     rejection::{Rejection, RuleError},
     rollout::deployments_of,
     tables::{ReadTables, Record, Scan, Tables, TablesError, key},
@@ -92,15 +92,40 @@ pub(crate) fn check_environment<T: ReadTables>(
 /// Rejects the address of a remote repository or image that `team` may not name. Servers fetch it
 /// with the site's credentials.
 pub fn check_source(team: &Team, address: &str) -> Result<(), RuleError> {
-    let is_below = |prefix: &String| {
-        let Some(rest) = address.strip_prefix(prefix.as_str()) else { return false };
-        rest.is_empty() || rest.starts_with('/') || prefix.ends_with(['/', ':'])
-    };
-    if team.sources.iter().any(is_below) && !address.split('/').any(|part| part == "..") {
+    if AllowedSources::Below(team.sources.clone()).contains(address) {
         return Ok(());
     }
     let address = address.to_owned();
     Err(TeamRejection::SourceNotAllowed { team: team.name.clone(), address }.into())
+}
+
+/// Whether `team` may name any remote repository, because it is the only team and has no list.
+pub(crate) fn may_name_any_source<T: ReadTables>(
+    tables: &T,
+    team: &Team,
+) -> Result<bool, TablesError> {
+    Ok(team.sources.is_empty() && !Team::are_several(tables)?)
+}
+
+/// What the commits of `pipeline` may fetch with the site's credentials and roots: the
+/// sources of its team, and its own source.
+pub(crate) fn sources_of<T: ReadTables>(
+    tables: &T,
+    pipeline: &Pipeline,
+) -> Result<AllowedSources, TablesError> {
+    let mut prefixes = BTreeSet::new();
+    if let Some(name) = Owned::Pipeline(pipeline.name.clone()).team(tables)?
+        && let Some(team) = Team::find(tables, &name)?
+    {
+        if may_name_any_source(tables, &team)? {
+            return Ok(AllowedSources::All);
+        }
+        prefixes = team.sources;
+    }
+    if let Source::Remote(address) = &pipeline.source {
+        prefixes.insert(address.clone());
+    }
+    Ok(AllowedSources::Below(prefixes))
 }
 
 /// Reads the image with this name or digest, unless it is only for other teams than `pipeline`'s.

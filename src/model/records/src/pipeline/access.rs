@@ -41,6 +41,37 @@ pub struct SourceAccess {
     pub submodule_repositories: BTreeSet<RepositoryName>,
 }
 
+/// The remote addresses that may be fetched with what the site has set up for all pipelines: the
+/// credentials and roots in the files of servers and runners.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AllowedSources {
+    #[default]
+    All,
+    /// Only these addresses, and those below them.
+    Below(BTreeSet<String>),
+}
+
+impl AllowedSources {
+    /// Whether there is no limit.
+    pub fn is_all(&self) -> bool {
+        *self == Self::All
+    }
+
+    /// Whether the repository or image at `address` is allowed. Only whole path segments match.
+    pub fn contains(&self, address: &str) -> bool {
+        let Self::Below(prefixes) = self else { return true };
+        let address = address.trim_start_matches("file://");
+        let is_below = |prefix: &String| {
+            let Some(rest) = address.strip_prefix(prefix.trim_start_matches("file://")) else {
+                return false;
+            };
+            rest.is_empty() || rest.starts_with('/') || prefix.ends_with(['/', ':'])
+        };
+        prefixes.iter().any(is_below) && !address.split('/').any(|part| part == "..")
+    }
+}
+
 /// A change of [`SourceAccess`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceAccessEdit {

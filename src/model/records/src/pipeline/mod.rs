@@ -8,7 +8,7 @@ mod state;
 pub mod submodule;
 
 pub use self::{
-    access::{GitLogin, OpenLogins, SourceAccess, SourceAccessEdit},
+    access::{AllowedSources, GitLogin, OpenLogins, SourceAccess, SourceAccessEdit},
     action::PipelineAction,
     address::{Address, AddressError, Transport},
     state::{

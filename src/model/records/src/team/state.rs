@@ -10,7 +10,7 @@ use swell_values::{
     units::Timestamp,
 };
 
-use crate::tables::{Key, ReadTables, Record, Table, TablesError, key};
+use crate::tables::{Key, ReadTables, Record, Scan, Table, TablesError, key};
 
 /// A team, with what administrators allow it to use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,12 @@ impl Team {
             None if name.is_default() => Ok(Some(Self::new(name.clone()))),
             found => Ok(found),
         }
+    }
+
+    /// Whether the site has a team besides the default one, and so has teams to keep apart.
+    pub fn are_several<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
+        let first: Vec<Self> = tables.scan(&Scan::all(), 2)?;
+        Ok(first.iter().any(|team| !team.name.is_default()))
     }
 
     /// Whether the team's pipelines may deploy to `environment`.

@@ -85,8 +85,7 @@ impl Rights {
             return Ok(true);
         }
 
-        let first_teams: Vec<Team> = tables.scan(&Scan::all(), 2)?;
-        Ok(first_teams.iter().all(|team| team.name.is_default())
+        Ok(!Team::are_several(tables)?
             && self.allows(tables, Permission::Read, &Resource::Team(TeamName::default()))?
             && self.visible(tables)?.is_all())
     }

@@ -92,7 +92,10 @@ impl<T: ReadTables> Proposer<'_, T> {
         let kept = before.map(|before| before.access.submodule_repositories).unwrap_or_default();
         let added = access.submodule_repositories.iter().flat_map(|all| all.difference(&kept));
         let team = ownership::team_of(self.tables, name)?;
-        for source in added.cloned().map(Source::Hosted).chain(source.clone()) {
+
+        // The secret of a login may be a shared one, which also opens other teams' repositories.
+        let login = access.login.as_ref().map(|login| Source::Remote(login.address.clone()));
+        for source in added.cloned().map(Source::Hosted).chain(source.clone()).chain(login) {
             // The owner of only this pipeline must not reach the team's other repositories.
             self.may(Permission::Manage, &Resource::Team(team.name.clone()))?;
             self.may_build_from(&team, &source)?;
@@ -113,7 +116,7 @@ impl<T: ReadTables> Proposer<'_, T> {
                 Err(TeamRejection::ForeignRepository { team, repository: repository.clone() }
                     .into())
             }
-            Source::Remote(_) if team.name.is_default() && team.sources.is_empty() => Ok(()),
+            Source::Remote(_) if ownership::may_name_any_source(self.tables, team)? => Ok(()),
             Source::Remote(address) => ownership::check_source(team, address),
         }
     }

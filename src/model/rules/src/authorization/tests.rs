@@ -7,7 +7,7 @@ use swell_records::{
     domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site},
     fleet::EnvironmentAction,
     image::ImageAction,
-    pipeline::{PipelineAction, PipelineEdit, Source},
+    pipeline::{GitLogin, PipelineAction, PipelineEdit, Source},
     protection::{Protection, ProtectionAction},
     rejection::Rejection,
     repository::RepositoryAction,
@@ -332,5 +332,21 @@ fn owner_cannot_push_as_a_service_account_and_approve_alone() {
             .by(Role::Developer, approver, ProtectionAction::Approve { rollout: id, why: None })
             .unwrap();
         assert_eq!(world.drive(id), then);
+    }
+}
+
+#[test]
+fn neither_a_login_nor_the_default_team_reaches_the_sources_of_another_team() {
+    let mut world = world();
+    for (team, answer) in [("search", "team_not_allowed"), ("pay", "ok")] {
+        let address = format!("https://git.example/{team}");
+        let copy = pipeline("copy", "default", Source::Remote(address.clone()));
+        assert_eq!(world.by(Role::Developer, "eve", copy).unwrap_err().code(), "team_not_allowed");
+
+        let mut edit = PipelineEdit::default();
+        edit.access.login =
+            Some(GitLogin { address, secret: name("token"), user: None, host_keys: Vec::new() });
+        let action = PipelineAction::Edit { name: name("pay"), edit };
+        assert_eq!(asks(&mut world, "paula", action), answer);
     }
 }

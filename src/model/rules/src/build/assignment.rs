@@ -9,6 +9,8 @@ use swell_records::{
 use swell_values::ids::{RepositoryName, RunnerName};
 use swell_wire::build::assignment::{Assignment, AttemptKey};
 
+use crate::ownership;
+
 /// Reads the assignments of `runner`, ordered by build.
 ///
 /// # Errors
@@ -26,6 +28,7 @@ pub fn assignments<T: ReadTables>(
         all.push(Assignment {
             build,
             attempt: live.attempt,
+            allowed_sources: ownership::sources_of(tables, &pipeline)?,
             source: pipeline.source,
             access: pipeline.access,
             file: pipeline.file,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use swell_records::{
     build::Build,
-    pipeline::{Source, SourceAccess},
+    pipeline::{AllowedSources, Source, SourceAccess},
 };
 use swell_values::ids::BuildId;
 
@@ -18,6 +18,9 @@ pub struct Assignment {
     pub attempt: u32,
     pub source: Source,
     pub access: SourceAccess,
+    /// The submodules and LFS servers for which the runner may use its own credentials and roots.
+    #[serde(default, skip_serializing_if = "AllowedSources::is_all")]
+    pub allowed_sources: AllowedSources,
     /// The path of the pipeline file in the repository.
     pub file: String,
 }
