@@ -12,7 +12,7 @@ use super::refusal::Refusal;
 use swell_pipeline_file::Service;
 use swell_sandbox::shim::{is_capability, is_system_call};
 use swell_values::{
-    ids::{PipelineName, ServiceName},
+    ids::{PipelineName, ServiceName, TeamName},
     units::ByteSize,
 };
 
@@ -82,6 +82,7 @@ impl TryFrom<String> for IdRange {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Grant {
+    teams: Vec<TeamName>,
     users: Vec<String>,
     ports: Vec<u16>,
     data_roots: Vec<PathBuf>,
@@ -89,6 +90,13 @@ pub(crate) struct Grant {
     pub groups: Vec<String>,
     pub capabilities: Vec<String>,
     pub syscalls: Vec<String>,
+}
+
+impl Grant {
+    /// Any team can take a free name for a pipeline, so the name alone must give no privileges.
+    fn is_for(&self, team: &TeamName) -> bool {
+        if self.teams.is_empty() { team.is_default() } else { self.teams.contains(team) }
+    }
 }
 
 /// A policy setting that is invalid, or that would allow more than it appears to.
@@ -169,6 +177,16 @@ impl Policy {
         };
 
         let granted = |line: String| format!("`{line}` under `[policy.grant.\"{pipeline}\"]`");
+        if grant != Grant::default() && !grant.is_for(&service.team) {
+            let team = &service.team;
+            let setting = granted(format!("teams = [\"{team}\"]"));
+            return Err(Refusal {
+                blames_target: false,
+                reason: format!("this target's grant for {pipeline} is not for team {team}"),
+                hint: format!("ask the target's operator for {setting} in the agent's file"),
+            });
+        }
+
         if let Some(user) = service.user.as_ref().filter(|user| !grant.users.contains(user)) {
             return refuse(
                 format!("the user `{user}`"),
@@ -270,6 +288,22 @@ mod tests {
             assert!(!admits("shop", folder), "{folder}");
         }
         assert!(!admits("blog", "/srv/shop"));
+    }
+
+    #[test]
+    fn grant_is_for_the_teams_that_it_names_or_else_for_the_default_team() {
+        let admitted = |teams: &[&str], pipeline: &str| {
+            let teams = teams.iter().map(|team| team.parse().unwrap()).collect();
+            let policy = granting(Grant { teams, ports: vec![443], ..Grant::default() });
+            let pipeline = pipeline.parse().unwrap();
+            ["default", "pay"].map(|team| {
+                let service = Service { team: team.parse().unwrap(), ..Service::default() };
+                policy.admit(&pipeline, &"api".parse().unwrap(), &service, Path::new("/d")).is_ok()
+            })
+        };
+        assert_eq!(admitted(&[], "shop"), [true, false]);
+        assert_eq!(admitted(&["pay"], "shop"), [false, true]);
+        assert_eq!(admitted(&[], "blog"), [true, true]);
     }
 
     #[test]

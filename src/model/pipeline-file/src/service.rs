@@ -9,7 +9,7 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    ids::PortName,
+    ids::{PortName, TeamName},
     image::{Image, ImageName},
     units::{ByteSize, Millis},
 };
@@ -53,6 +53,11 @@ pub struct Service {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub pinned: Option<Arc<Image>>,
+    /// The team for which the release was built. A target's grant applies only to the teams that it
+    /// names. A pipeline file cannot set this field.
+    #[serde(default, skip_serializing_if = "TeamName::is_default")]
+    #[schemars(skip)]
+    pub team: TeamName,
     /// Labels that a target must have to run the service. Default: every target of the environment
     /// runs it.
     pub select: BTreeMap<String, String>,
@@ -102,6 +107,7 @@ impl Default for Service {
             command: Vec::new(),
             image: None,
             pinned: None,
+            team: TeamName::default(),
             select: BTreeMap::new(),
             instances: None,
             network: ServiceNetwork::Host,
@@ -225,6 +231,7 @@ impl Service {
             image,
             network,
             pinned: None,
+            team: TeamName::default(),
             select: select
                 .into_iter()
                 .filter_map(|(name, value)| Some((name, value.any_text()?)))

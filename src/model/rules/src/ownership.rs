@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use swell_pipeline_file::PipelineFile;
 use swell_records::{
     event::{DataKey, EventKind},
     image::{ImageByName, find_stored},
@@ -34,6 +35,19 @@ pub fn team<T: ReadTables>(tables: &T, name: &TeamName) -> Result<Team, RuleErro
 pub(crate) fn team_of<T: ReadTables>(tables: &T, name: &PipelineName) -> Result<Team, RuleError> {
     let owned = Owned::Pipeline(name.clone());
     team(tables, &owned.team(tables)?.ok_or_else(|| Rejection::NotFound(owned.subject()))?)
+}
+
+/// The team for which a release of `pipeline` runs. What is made from the file of an earlier
+/// release keeps the team of that `base`, so that a transfer changes nothing until the next build.
+pub(crate) fn team_of_release<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+    base: Option<&PipelineFile>,
+) -> Result<TeamName, RuleError> {
+    match base.and_then(|base| base.service.values().next()) {
+        Some(service) => Ok(service.team.clone()),
+        None => Ok(team_of(tables, pipeline)?.name),
+    }
 }
 
 /// The team for a new repository or pipeline whose creator names none: that of its hosted `source`,

@@ -13,7 +13,11 @@ use swell_records::{
 };
 use swell_values::{ids::PipelineName, image::ImageName, subject::Subject, units::ByteSize};
 
-use crate::{context::Context, ownership::image_for, release::store::store_artifact};
+use crate::{
+    context::Context,
+    ownership::{image_for, team_of_release},
+    release::store::store_artifact,
+};
 
 /// The first image that a service of `file` names and `pipeline` cannot use.
 pub(crate) fn missing<'f, T: ReadTables>(
@@ -31,7 +35,7 @@ pub(crate) fn missing<'f, T: ReadTables>(
 
 /// Returns `file` with each image name pinned to the image that it currently refers to. A name that
 /// also appears in `base` keeps the image pinned there, so that a change of settings does not also
-/// bring in a new image.
+/// bring in a new image. Each service also gets its team.
 pub(crate) fn pin<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,
@@ -39,10 +43,12 @@ pub(crate) fn pin<T: Tables>(
     file: &PipelineFile,
     base: Option<&PipelineFile>,
 ) -> Result<PipelineFile, RuleError> {
+    let team = team_of_release(&*context.tables, &pipeline.name, base)?;
     let mut file = file.clone();
     super::network::resolve(context.tables, pipeline, &mut file)?;
 
     for service in file.service.values_mut() {
+        service.team = team.clone();
         let mut earlier = base.into_iter().flat_map(|base| base.service.values());
         service.pinned = earlier
             .find(|earlier| earlier.image == service.image)

@@ -19,7 +19,7 @@ use swell_wire::{
     task::messages::TaskSpec,
 };
 
-use crate::instances;
+use crate::{instances, ownership::team_of_release};
 
 /// Reads what the current attempt of `run` needs.
 ///
@@ -31,6 +31,7 @@ pub fn task_spec<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<TaskSpec, R
     let artifact: Artifact =
         tables.get(&key(release.artifact.hex().as_str()))?.ok_or_else(missing)?;
     let mut settings: Service = release.file.task_as_service(&run.settings, &run.environment);
+    settings.team = team_of_release(tables, &release.id.pipeline, Some(&release.file))?;
     settings.env.insert("SWELL_TASK".to_owned(), run.id.to_string());
 
     let rollout = run.rollout().map(|id| Rollout::load(tables, id)).transpose()?.flatten();
