@@ -10,7 +10,7 @@ use crate::{
     prometheus::{Prometheus, PrometheusError, PrometheusSettings},
 };
 use swell_records::rollout::QueryError;
-use swell_values::{ids::PipelineName, units::Millis};
+use swell_values::units::Millis;
 use swell_wire::interfaces::GateClient;
 
 /// Timeout of a request to an instance. Only the head of the answer is read.
@@ -71,18 +71,12 @@ impl GateClient for Gates {
         })
     }
 
-    fn query(
-        &self,
-        pipeline: &PipelineName,
-        query: &str,
-        ago: Millis,
-    ) -> BoxFuture<'static, Result<f64, QueryError>> {
+    fn query(&self, query: &str, ago: Millis) -> BoxFuture<'static, Result<f64, QueryError>> {
         let prometheus = self.prometheus.clone();
-        let pipeline = pipeline.clone();
         let query = query.to_owned();
-        Box::pin(async move {
-            prometheus.ok_or(QueryError::NotConfigured)?.query(&pipeline, &query, ago).await
-        })
+        Box::pin(
+            async move { prometheus.ok_or(QueryError::NotConfigured)?.query(&query, ago).await },
+        )
     }
 }
 

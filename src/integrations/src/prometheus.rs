@@ -16,7 +16,7 @@ use crate::client::{self, Destination};
 use swell_records::rollout::QueryError;
 use swell_security::tokens;
 use swell_system::clock::unix_ms;
-use swell_values::{ids::PipelineName, units::Millis};
+use swell_values::units::Millis;
 
 const TIMEOUT: Millis = Millis::from_secs(10);
 /// Maximum concurrent queries across all rollouts. Prometheus runs 20 at a time by default, and has
@@ -96,13 +96,8 @@ impl Prometheus {
     }
 
     /// Evaluates `query` at the time `ago` before now, by this server's clock.
-    pub(crate) async fn query(
-        &self,
-        pipeline: &PipelineName,
-        query: &str,
-        ago: Millis,
-    ) -> Result<f64, QueryError> {
-        let request = self.request(pipeline, query, ago).await.map_err(|why| failed(why, &[]))?;
+    pub(crate) async fn query(&self, query: &str, ago: Millis) -> Result<f64, QueryError> {
+        let request = self.request(query, ago).await.map_err(|why| failed(why, &[]))?;
         let Ok(_permit) = tokio::time::timeout(TIMEOUT.as_duration(), self.running.acquire()).await
         else {
             return Err(QueryError::Failed(format!(
@@ -116,17 +111,8 @@ impl Prometheus {
         })
     }
 
-    async fn request(
-        &self,
-        pipeline: &PipelineName,
-        query: &str,
-        ago: Millis,
-    ) -> Result<Request, String> {
+    async fn request(&self, query: &str, ago: Millis) -> Result<Request, String> {
         let mut url = self.url.clone();
-        // With the pipeline's name, a proxy can limit the query to that pipeline's series.
-        let parameters = url.query().map(|given| given.replace("${pipeline}", pipeline.as_str()));
-        url.set_query(parameters.as_deref());
-
         let at_ms = unix_ms().saturating_sub(ago.0);
         url.query_pairs_mut()
             .append_pair("query", query)

@@ -241,12 +241,7 @@ pub(crate) mod tests {
             Box::pin(future::err("connection refused".to_owned()))
         }
 
-        fn query(
-            &self,
-            _: &swell_values::ids::PipelineName,
-            _: &str,
-            _: Millis,
-        ) -> BoxFuture<'static, Result<f64, QueryError>> {
+        fn query(&self, _: &str, _: Millis) -> BoxFuture<'static, Result<f64, QueryError>> {
             Box::pin(future::err(QueryError::NotConfigured))
         }
     }

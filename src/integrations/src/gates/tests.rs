@@ -49,10 +49,6 @@ fn failed(why: &str) -> Result<f64, QueryError> {
     Err(QueryError::Failed(why.to_owned()))
 }
 
-fn shop() -> swell_values::ids::PipelineName {
-    "shop".parse().unwrap()
-}
-
 #[tokio::test]
 async fn check_judges_the_status_without_waiting_for_the_body_or_following_a_redirect() {
     for (status, expected) in
@@ -88,7 +84,7 @@ async fn closed_port_is_reported_without_the_url() {
         gates.check(address, "web.shop.production", "/").await.unwrap_err(),
         "connection refused"
     );
-    assert_eq!(gates.query(&shop(), "up", Millis(0)).await, failed("connection refused"));
+    assert_eq!(gates.query("up", Millis(0)).await, failed("connection refused"));
 }
 
 #[tokio::test]
@@ -98,7 +94,7 @@ async fn silent_server_ends_in_a_timeout() {
     let gates = gates(format!("http://{address}"));
     let (check, query) = tokio::join!(
         gates.check(address, "web.shop.production", "/"),
-        gates.query(&shop(), "up", Millis(0))
+        gates.query("up", Millis(0))
     );
     assert_eq!(
         (check, query),
@@ -112,7 +108,7 @@ async fn query_is_sent_below_the_prefix_with_its_time_and_the_current_token() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(b"first").unwrap();
     let settings = PrometheusSettings {
-        url: format!("http://{address}/metrics/?only=${{pipeline}}"),
+        url: format!("http://{address}/metrics/"),
         token_file: Some(file.path().into()),
     };
     let gates = Gates::open(Some(&settings)).unwrap();
@@ -120,14 +116,13 @@ async fn query_is_sent_below_the_prefix_with_its_time_and_the_current_token() {
 
     let query = r#"a{b=~"c&d#"} + 1"#;
     let before = unix_ms();
-    assert_eq!(gates.query(&shop(), query, Millis(60_000)).await, Ok(0.5));
+    assert_eq!(gates.query(query, Millis(60_000)).await, Ok(0.5));
     let head = server.await.unwrap().0;
     assert!(head.contains("authorization: Bearer second\r\n"), "{head}");
 
     let url = Url::parse(&format!("http://host{}", head.split(' ').nth(1).unwrap())).unwrap();
     let parameter = |name| url.query_pairs().find(|(key, _)| key == name).unwrap().1;
     assert_eq!((url.path(), &*parameter("query")), ("/metrics/api/v1/query", query));
-    assert_eq!(parameter("only"), "shop");
     let at_ms: u64 = parameter("time").replace('.', "").parse().unwrap();
     assert!((before..=unix_ms()).contains(&(at_ms + 60_000)));
 }
@@ -137,8 +132,7 @@ async fn error_of_prometheus_is_quoted_short_and_without_credentials() {
     let error = format!("bad\nYWRhOmh1QHNo hu@sh {}", "é".repeat(500));
     let (address, server) =
         serve(answer(401, &json!({ "status": "error", "error": error }).to_string())).await;
-    let result =
-        gates(format!("http://ada:hu%40sh@{address}")).query(&shop(), "up", Millis(0)).await;
+    let result = gates(format!("http://ada:hu%40sh@{address}")).query("up", Millis(0)).await;
     assert_eq!(result, failed(&format!("status 401: bad *** *** {}", "é".repeat(138))));
     assert!(server.await.unwrap().0.contains("authorization: Basic YWRhOmh1QHNo\r\n"));
 }
@@ -151,13 +145,10 @@ async fn query_fails_on_a_redirect_an_oversized_answer_or_a_missing_setting() {
         (200, &long, "status 200 with an answer longer than 1 MiB"),
     ] {
         let (address, _server) = serve(answer(status, body)).await;
-        assert_eq!(
-            gates(format!("http://{address}")).query(&shop(), "up", Millis(0)).await,
-            failed(why)
-        );
+        assert_eq!(gates(format!("http://{address}")).query("up", Millis(0)).await, failed(why));
     }
     assert_eq!(
-        Gates::open(None).unwrap().query(&shop(), "up", Millis(0)).await,
+        Gates::open(None).unwrap().query("up", Millis(0)).await,
         Err(QueryError::NotConfigured)
     );
 }

@@ -8,7 +8,7 @@
 //! The modules do not import each other in a circle. What several subjects need has a module of its
 //! own below them:
 //! - `access`, `policy`: who may do what, and what may enter a protected environment
-//! - `ownership`: what a team owns and may use
+//! - `ownership`, `promql`: what a team owns and may use, and which series its gates may read
 //! - `trust`, `sharing`, `weakening`: whose caches and which neighbors a protected environment
 //!   accepts, and what makes its protection weaker
 //! - `copies`: releases with the same content
@@ -50,6 +50,7 @@ pub mod pipeline;
 pub mod placement;
 pub mod policy;
 pub mod port_leases;
+mod promql;
 pub mod protection;
 pub mod push;
 pub mod release;

@@ -9,6 +9,7 @@ use swell_records::{
     image::{ImageByName, find_stored},
     pipeline::{AllowedSources, Pipeline, Source},
     rejection::{Rejection, RuleError},
+    release::Release,
     rollout::deployments_of,
     tables::{ReadTables, Record, Scan, Tables, TablesError, key},
     team::{Grant, GrantByScope, Owned, Ownership, Scope, Team, TeamRejection},
@@ -24,6 +25,7 @@ use swell_values::{
 use crate::{
     access::{Permission, Resource, Rights},
     context::Context,
+    promql,
 };
 
 /// Reads a team that must exist.
@@ -101,6 +103,21 @@ pub(crate) fn check_environment<T: ReadTables>(
     }
     let environment = environment.clone();
     Err(TeamRejection::EnvironmentNotAllowed { team: team.name, environment }.into())
+}
+
+/// Rejects a release with a gate in `environment` that could read the metrics of another team.
+pub(crate) fn check_gates<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+) -> Result<(), RuleError> {
+    for gate in release.file.deploy_to(environment).gates {
+        let query = gate.query(&release.id, environment);
+        if !promql::is_limited_to(&query, &release.id.pipeline) && Team::are_several(tables)? {
+            return Err(TeamRejection::QueryNotAllowed(query).into());
+        }
+    }
+    Ok(())
 }
 
 /// Rejects the address of a remote repository or image that `team` may not name. Servers fetch it

@@ -48,6 +48,7 @@ pub fn check_entry<T: ReadTables>(
     }
 
     ownership::check_environment(tables, &id.pipeline, name)?;
+    ownership::check_gates(tables, release, name)?;
     check_networks(environment, release)?;
 
     let deployments = deployments_of(tables, &id.pipeline)?;

@@ -225,12 +225,7 @@ pub trait GateClient: Send + Sync {
     ) -> BoxFuture<'static, Result<(), String>>;
 
     /// Evaluates a PromQL query at the time `ago` before now. The query must yield a single number.
-    fn query(
-        &self,
-        pipeline: &PipelineName,
-        query: &str,
-        ago: Millis,
-    ) -> BoxFuture<'static, Result<f64, QueryError>>;
+    fn query(&self, query: &str, ago: Millis) -> BoxFuture<'static, Result<f64, QueryError>>;
 }
 
 /// An ACME client for certificate authorities. Each call ends within a few minutes.

@@ -23,7 +23,7 @@ use swell_rules::{
         query_interval,
     },
 };
-use swell_values::{ids::PipelineName, service::ServiceKey, units::Millis};
+use swell_values::{service::ServiceKey, units::Millis};
 use swell_wire::interfaces::GateClient;
 
 /// Delay before a comparison is tried again.
@@ -116,7 +116,7 @@ impl Provider<'_> {
     fn bound(self) -> Measuring {
         let query = self.gate.query(&self.rollout.release, &self.rollout.environment);
         let interval = query_interval(self.rollout.step_duration());
-        Box::pin(poll(self.prometheus(), self.gate.clone(), query, interval, self.latest))
+        Box::pin(poll(self.client(), self.gate.clone(), query, interval, self.latest))
     }
 
     fn comparison(self, elapsed: Millis) -> Measuring {
@@ -138,7 +138,7 @@ impl Provider<'_> {
 
         let new = SeriesQuery { query: gate.query(&rollout.release, &rollout.environment), times };
         let left = Millis(duration.0.saturating_sub(elapsed.0));
-        Box::pin(compare(self.prometheus(), new, old, left, self.latest))
+        Box::pin(compare(self.client(), new, old, left, self.latest))
     }
 
     /// For a gate that has nothing to measure.
@@ -147,24 +147,8 @@ impl Provider<'_> {
         Box::pin(std::future::ready(()))
     }
 
-    fn prometheus(&self) -> Prometheus {
-        Prometheus { client: self.client(), pipeline: self.rollout.pipeline.clone() }
-    }
-
     fn client(&self) -> Arc<dyn GateClient> {
         Arc::clone(&self.context.gates)
-    }
-}
-
-/// Queries Prometheus on behalf of one pipeline.
-struct Prometheus {
-    client: Arc<dyn GateClient>,
-    pipeline: PipelineName,
-}
-
-impl Prometheus {
-    fn query(&self, query: &str, ago: Millis) -> BoxFuture<'static, Result<f64, QueryError>> {
-        self.client.query(&self.pipeline, query, ago)
     }
 }
 
@@ -195,7 +179,7 @@ async fn check(
 }
 
 async fn poll(
-    client: Prometheus,
+    client: Arc<dyn GateClient>,
     gate: swell_pipeline_file::Gate,
     query: String,
     interval: Millis,
@@ -218,7 +202,7 @@ struct SeriesQuery {
 /// Waits for the remaining bake time `left`, and then reads the series of the new and the old
 /// release.
 async fn compare(
-    client: Prometheus,
+    client: Arc<dyn GateClient>,
     new: SeriesQuery,
     old: SeriesQuery,
     left: Millis,
@@ -227,8 +211,8 @@ async fn compare(
     sleep(left.as_duration()).await;
     loop {
         let (new, old) = tokio::join!(
-            series(&client, &new.query, &new.times),
-            series(&client, &old.query, &old.times)
+            series(&*client, &new.query, &new.times),
+            series(&*client, &old.query, &old.times)
         );
         latest.send_replace(Some(GateReading::Series(new.and_then(|new| Ok((new, old?))))));
         sleep(COMPARE_EVERY).await;
@@ -237,7 +221,7 @@ async fn compare(
 
 /// Returns the values of `query` at each offset in `times` before now, skipping those without data.
 async fn series(
-    client: &Prometheus,
+    client: &dyn GateClient,
     query: &str,
     times: &[Millis],
 ) -> Result<Vec<f64>, QueryError> {

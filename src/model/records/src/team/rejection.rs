@@ -18,6 +18,8 @@ pub enum TeamRejection {
     DomainNotAllowed { team: TeamName, host: String },
     #[error("team {team} may not fetch from {address}")]
     SourceNotAllowed { team: TeamName, address: String },
+    #[error("the gate `{0}` could read the metrics of other teams")]
+    QueryNotAllowed(String),
     #[error("the repository {repository} does not belong to team {team}")]
     ForeignRepository { team: TeamName, repository: RepositoryName },
     #[error("the name of {0} is taken by another team")]
@@ -51,6 +53,7 @@ impl TeamRejection {
             Self::EnvironmentNotAllowed { .. }
             | Self::DomainNotAllowed { .. }
             | Self::SourceNotAllowed { .. }
+            | Self::QueryNotAllowed(_)
             | Self::ForeignRepository { .. } => "team_not_allowed",
             Self::NameTaken(_) | Self::HostTaken(_) | Self::ServiceAccountExists(_) => "exists",
             Self::TeamNeeded | Self::TooMany { .. } | Self::NotListed { .. } => "invalid",
@@ -70,6 +73,11 @@ impl TeamRejection {
             }
             Self::SourceNotAllowed { team, .. } => {
                 format!("an administrator can run `swell team allow {team} --source ADDRESS`")
+            }
+            Self::QueryNotAllowed(_) => {
+                "give each metric in the query the label pipeline=\"${pipeline}\" or \
+                 release=\"${release}\", and remove any comment"
+                    .into()
             }
             Self::ForeignRepository { .. } => {
                 "use a repository of the same team, or ask an administrator".into()
