@@ -80,6 +80,7 @@ permissions! {
     ManageDomains, "manage-domains", "manage domains";
     ManageImages, "manage-images", "manage images";
     ManageMembers, "manage-members", "manage grants and service accounts";
+    Vouch, "vouch", "vouch for an upload, changed settings, or a source that gets shared secrets";
     Administer, "administer", "administer the cluster";
     Report, "report", "report as a machine";
 }

@@ -5,6 +5,7 @@ use swell_records::{
     cluster::Cluster,
     fleet::{Environment, connected},
     health::HealthState,
+    person::{IdentityProvider, Person},
     protection::{Clearance, Promotion, Protection, ProtectionRejection},
     rejection::RuleError,
     release::{Release, release_key},
@@ -16,12 +17,12 @@ use swell_records::{
     team::ServiceAccountId,
 };
 use swell_values::{
-    principal::{Principal, Role},
+    principal::Principal,
     units::{Millis, Timestamp},
 };
 
 use crate::{
-    access::{Permission, Resource, Rights},
+    access::{Permission, Resource, Rights, may_vouch},
     copies,
     health::DeploymentHealth,
     ownership, trust,
@@ -70,9 +71,11 @@ pub fn check_entry<T: ReadTables>(
         authors: release.authors.clone(),
         ..Clearance::default()
     };
-    // An owner can hold a service account's token, so one approver could be the real author.
-    if release.authors.names.iter().any(|author| author.parse::<ServiceAccountId>().is_ok()) {
-        clearance.authors.has_pusher = false;
+    for author in &release.authors.names {
+        // One of the approvers could be the real author.
+        if could_be_anyone(tables, author)? {
+            clearance.authors.has_pusher = false;
+        }
     }
 
     let stable = here
@@ -104,9 +107,8 @@ pub fn check_entry<T: ReadTables>(
 
     // An administrator's change of settings needs no promotion, because the settings are specific
     // to this environment and no other environment could test them.
-    let is_exempt = ran_here
-        || clearance.is_unchanged
-        || same_build.is_some() && release.by.role == Role::Admin;
+    let is_exempt =
+        ran_here || clearance.is_unchanged || same_build.is_some() && may_vouch(&release.by);
     if is_exempt {
         clearance.promotion.clone_from(&protection.promotion);
     }
@@ -127,6 +129,15 @@ fn check_networks(environment: &Environment, release: &Release) -> Result<(), Pr
         release: release.id.clone(),
         service: on_host.map(|(name, _)| name.to_string()),
     })
+}
+
+/// Whether `name` could be a second name of some person. That is so for a service account. With an
+/// identity provider, it is also so for a token that belongs to no account there.
+pub(crate) fn could_be_anyone<T: ReadTables>(tables: &T, name: &str) -> Result<bool, TablesError> {
+    if name.parse::<ServiceAccountId>().is_ok() {
+        return Ok(true);
+    }
+    Ok(IdentityProvider::get(tables)?.is_some() && Person::get(tables, name)?.is_none())
 }
 
 /// Rejects an artifact that may contain more than its commit and what the environment has admitted.
@@ -154,7 +165,7 @@ fn check_origin(environment: &Environment, release: &Release) -> Result<(), Prot
 /// The ref that a named uploader gave for `release`, unless a developer has changed its settings.
 fn vouched_ref(protection: &Protection, release: &Release) -> Option<String> {
     let uploader = release.uploaded_by.as_ref()?;
-    let is_intact = release.reconfigured_by.iter().all(|by| by.role == Role::Admin);
+    let is_intact = release.reconfigured_by.iter().all(may_vouch);
     (is_intact && protection.uploaders.contains(&uploader.name)).then(|| release.git_ref.clone())
 }
 

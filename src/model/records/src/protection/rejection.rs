@@ -36,6 +36,8 @@ pub enum ProtectionRejection {
     QuarantinedElsewhere { release: ReleaseId, other: EnvironmentName },
     #[error("{name} is not an approver of {environment}")]
     NotApprover { name: String, environment: EnvironmentName, approvers: Vec<String> },
+    #[error("{0} cannot approve, because no account at the identity provider has that name")]
+    NoAccount(String),
     #[error("{name} cannot approve {rollout}, because {name} pushed its release or asked for it")]
     OwnRelease { name: String, rollout: RolloutId },
     #[error("{name} has approved {rollout} already")]
@@ -66,7 +68,7 @@ impl ProtectionRejection {
             Self::Branch { .. } => "branch_not_allowed",
             Self::NotPromoted { .. } => "not_promoted",
             Self::QuarantinedElsewhere { .. } => "quarantined_elsewhere",
-            Self::NotApprover { .. } => "not_approver",
+            Self::NotApprover { .. } | Self::NoAccount(_) => "not_approver",
             Self::OwnRelease { .. } => "own_release",
             Self::ApprovedAlready { .. } | Self::NotAwaited(..) => "illegal_transition",
             Self::NotApproved(_) => "not_approved",
@@ -76,7 +78,7 @@ impl ProtectionRejection {
 
     /// Whether the rejection depends on who asked, so that another person could succeed.
     pub fn is_about_person(&self) -> bool {
-        matches!(self, Self::NotApprover { .. } | Self::OwnRelease { .. })
+        matches!(self, Self::NotApprover { .. } | Self::NoAccount(_) | Self::OwnRelease { .. })
     }
 
     /// Advice on how to resolve the rejection.
@@ -125,6 +127,11 @@ impl ProtectionRejection {
             }
             Self::NotApprover { approvers, .. } => {
                 format!("ask one of these people: {}", approvers.join(", "))
+            }
+            Self::NoAccount(_) => {
+                "sign in with `swell login`; if the protection names its approvers, it must use \
+                 the names that `swell person ls` shows"
+                    .into()
             }
             Self::OwnRelease { rollout, .. }
             | Self::ApprovedAlready { rollout, .. }

@@ -58,6 +58,7 @@ pub fn decide(holder: &Holder, permission: Permission, facts: &Facts) -> Result<
         Role::System if permission == P::DeployFirst => {
             return require(!facts.is_protected, Lack::Operator);
         }
+        Role::System if permission == P::Vouch => return Err(Lack::Person),
         Role::System | Role::Admin => return Ok(()),
         Role::Agent | Role::Gateway | Role::Runner | Role::Server => {
             return require(permission == P::Report, Lack::Person);
@@ -122,8 +123,8 @@ pub fn decide(holder: &Holder, permission: Permission, facts: &Facts) -> Result<
             at_least(TeamRole::Owner)
         }
 
-        P::Administer if facts.owner == Owner::Site => Err(Lack::Administrator),
-        P::Administer => at_least(TeamRole::Viewer).and(Err(Lack::Administrator)),
+        P::Administer | P::Vouch if facts.owner == Owner::Site => Err(Lack::Administrator),
+        P::Administer | P::Vouch => at_least(TeamRole::Viewer).and(Err(Lack::Administrator)),
         P::Report => Err(Lack::Machine),
     }
 }

@@ -17,6 +17,6 @@ pub use swell_records::access::{Lack, Permission};
 pub use self::{
     decision::{Facts, Holder, Owner, decide},
     resource::{Resource, team_of_image_name},
-    rights::Rights,
+    rights::{Rights, may_vouch},
     visible::Visible,
 };

@@ -124,6 +124,13 @@ impl Rights {
     }
 }
 
+/// Whether code or settings from `principal` are trusted without proof of their origin. No grant
+/// gives this permission, so the answer also holds for the author of an old record.
+pub fn may_vouch(principal: &Principal) -> bool {
+    let holder = Holder { role: principal.role, name: principal.name.clone(), grants: Vec::new() };
+    decide(&holder, Permission::Vouch, &Facts::default()).is_ok()
+}
+
 /// A developer's or viewer's token has the role of the same name in the default team.
 fn grant_of_token(principal: &Principal) -> Option<Grant> {
     let role = match principal.role {

@@ -21,7 +21,7 @@ use swell_values::{
 
 use crate::{
     context::{Context, invalid},
-    policy::{check_approver, freeze, promotion_left, unmet_demand},
+    policy::{check_approver, could_be_anyone, freeze, promotion_left, unmet_demand},
     rollout::apply::{
         hold, request_hold,
         steps::{named_event, open_head, save_head},
@@ -66,6 +66,10 @@ pub(crate) fn apply<T: Tables>(
         ProtectionAction::Approve { rollout, why } => {
             let (mut rollout, environment) = waiting(context, *rollout, "an approval")?;
             check_approver(&environment, &rollout, &context.principal).map_err(Rejection::from)?;
+            let name = &context.principal.name;
+            if could_be_anyone(&*context.tables, name)? {
+                return Err(ProtectionRejection::NoAccount(name.clone()).into());
+            }
             rollout.clearance.approvals.push(statement(context, why.as_ref()));
             named_event(context, &rollout, EventKind::RolloutApproved).why_given(why.as_ref());
             save_head(context, rollout)

@@ -20,13 +20,12 @@ use swell_records::{
 };
 use swell_values::{
     ids::{EnvironmentName, ReleaseId, SecretName},
-    principal::Role,
     secret::SecretId,
     subject::Subject,
 };
 
 use super::lookup::{Candidates, Choice};
-use crate::access::{Permission, Resource, Rights};
+use crate::access::{Permission, Resource, Rights, may_vouch};
 use crate::branches::is_ref_at_commit;
 
 /// A version of a secret that the consumer is allowed to get.
@@ -168,7 +167,7 @@ pub(super) fn proven_ref<'b, T: ReadTables>(
 ) -> Result<Option<&'b str>, TablesError> {
     let is_proven = match build.cause {
         Cause::Push | Cause::Schedule(_) => true,
-        Cause::Import => build.by.role == Role::Admin,
+        Cause::Import => may_vouch(&build.by),
         Cause::Manual | Cause::Verify(_) => is_ref_at_commit(tables, build)?,
     };
     Ok((is_proven && !build.is_of_fork()).then_some(build.git_ref.as_str()))

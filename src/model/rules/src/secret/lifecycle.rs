@@ -9,13 +9,12 @@ use swell_records::{
 };
 use swell_values::{
     ids::{EnvironmentName, PipelineName, ReleaseId},
-    principal::Role,
     secret::SecretId,
     subject::Subject,
 };
 
 use super::apply::remove;
-use crate::context::Context;
+use crate::{access::may_vouch, context::Context};
 
 fn select<T: ReadTables>(
     tables: &T,
@@ -78,7 +77,7 @@ fn check_none<T: Tables>(
     mut secrets: Vec<Secret>,
 ) -> Result<(), RuleError> {
     match secrets.pop() {
-        Some(secret) if context.principal.role != Role::Admin => {
+        Some(secret) if !may_vouch(&context.principal) => {
             Err(SecretRejection::Source(secret.id).into())
         }
         _ => Ok(()),

@@ -13,7 +13,6 @@ use swell_records::{
 };
 use swell_values::{
     ids::{EnvironmentName, ReleaseId},
-    principal::Role,
     subject::Subject,
 };
 
@@ -21,7 +20,7 @@ use super::{
     access::{Granted, Replacement, proven_ref, replacements},
     versions::{Pins, decide},
 };
-use crate::context::Context;
+use crate::{access::may_vouch, context::Context};
 
 /// Records the ref that a new release is known to come from.
 pub(crate) fn record_ref<T: Tables>(
@@ -45,7 +44,7 @@ pub(crate) fn inherit_ref<T: Tables>(
     base: &ReleaseId,
     release: &Release,
 ) -> Result<(), RuleError> {
-    if context.principal.role != Role::Admin && context.release(base)?.file != release.file {
+    if !may_vouch(&context.principal) && context.release(base)?.file != release.file {
         return Ok(());
     }
     let git_ref = ReleaseSecrets::load(context.tables, base)?.git_ref;

@@ -2,8 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use swell_records::{notification::Topic, rollout::default_goal};
-use swell_values::units::Amount;
+use swell_records::{
+    notification::Topic,
+    person::{Claims, IdentityProvider, PersonAction},
+    rollout::default_goal,
+};
+use swell_values::{digest::Digest, units::Amount};
 
 use super::*;
 use crate::weakening::losses;
@@ -167,4 +171,30 @@ fn removal_of_a_protected_environment_needs_a_reason_and_notifies() {
     let event = world.ok(remove("moved")).events.pop().unwrap();
     assert_eq!(Topic::of(&event), [Topic::Protection]);
     assert_eq!(event.why.as_deref(), Some("moved"));
+}
+
+#[test]
+fn token_from_before_single_sign_on_is_not_a_second_person() {
+    let (mut world, file) = world(approval());
+    let issuer = "https://id.example";
+    let provider = Box::new(IdentityProvider::new(issuer, "swell"));
+    world.ok(PersonAction::SetProvider { provider: Some(provider) });
+    for address in ["ada@example.com", "bob@example.com"] {
+        let claims = Box::new(Claims {
+            issuer: issuer.into(),
+            subject: address.into(),
+            name: address.into(),
+            is_name_verified: Some(true),
+            groups: BTreeSet::new(),
+        });
+        let token = Digest::of(address.as_bytes());
+        world.ok(PersonAction::SignIn { claims, refresh_token: None, token });
+    }
+
+    // Ada pushes with her old token, so her own approval must not be enough.
+    let (_, id) = staged(&mut world, 1, &file);
+    approve(&mut world, "ada@example.com", id).unwrap();
+    assert_eq!(approve(&mut world, "ada-laptop", id), Err("not_approver"));
+    approve(&mut world, "bob@example.com", id).unwrap();
+    assert_eq!(world.drive(id), "deployed");
 }
