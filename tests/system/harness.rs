@@ -30,6 +30,8 @@ pub struct Conditions {
     pub disks: Vec<(&'static str, &'static str)>,
     /// Text of the agents' configuration file.
     pub agent_config: String,
+    /// Text of the runner's configuration file.
+    pub runner_config: String,
 }
 
 /// A running `swell dev` with some agents, in its own directory.
@@ -115,6 +117,9 @@ impl Dev {
 
         let agent_config = self.folder.path().join("agents.toml");
         std::fs::write(&agent_config, &self.conditions.agent_config).unwrap();
+        let runner_config = self.folder.path().join("dev-runner.toml");
+        std::fs::write(&runner_config, &self.conditions.runner_config).unwrap();
+
         let child = command
             .envs(self.conditions.env.iter().map(|(name, value)| (name, value)))
             .args([
@@ -126,6 +131,7 @@ impl Dev {
             ])
             .args(["--listen", &self.api.to_string(), "--gateway", &self.gateway.to_string()])
             .args(["--agent-config".as_ref(), agent_config.as_os_str()])
+            .args(["--runner-config".as_ref(), runner_config.as_os_str()])
             .args(["--gateway-admin", &self.gateway_admin.to_string()])
             .args(["--data".as_ref(), self.data().as_os_str()])
             .stdin(Stdio::null())

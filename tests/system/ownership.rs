@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    harness::{Client, Dev, Repo, example, git, require_root, text},
+    harness::{Client, Conditions, Dev, Repo, example, git, require_root, text},
     release_process::assert_reaches,
 };
 
@@ -158,4 +158,69 @@ fn developer_stops_a_rollout_in_production_but_does_not_steer_it() {
     User::new(&dev, "olga", "developer").runs("hold lift shop --env production");
     admin.runs("grant add eve operator --pipeline shop --env production");
     eve.runs("env unquarantine production shop@4");
+}
+
+mod full {
+    use super::*;
+
+    const WORKER: &str = "package.run = 'touch $OUT/x'\n\
+        service.app = { command = ['sleep', '9999'], health.min_healthy = '1s' }\n\
+        [deploy.staging]\nwaves = ['100%']\nbake = '1s'\n";
+
+    /// Paula's team `pay` has the pipeline `till`, whose working copy is returned.
+    fn set_up(dev: &Dev) -> (User<'_>, Repo) {
+        dev.ok(&["env", "create", "staging"]);
+        dev.ok(&["team", "create", "pay", "--owner=paula", "--env=staging"]);
+        let paula = User::new(dev, "paula", "member");
+        paula.runs("repo create till");
+        paula.runs("pipeline create till --repo till");
+        let repo = Repo::of(dev.folder.path(), "till", &example("hello"));
+        repo.write("swell.toml", WORKER);
+        (paula, repo)
+    }
+
+    /// Commits and pushes, and returns the build that follows the `earlier` ones.
+    fn build(by: &User<'_>, repo: &Repo, earlier: usize) -> String {
+        repo.commit("Try it");
+        assert!(by.pushes(repo));
+        by.client.ended_build(&by.client.newest_build("till", earlier)).to_string()
+    }
+
+    #[test]
+    fn team_gets_neither_the_grant_of_a_name_that_it_takes_nor_the_metrics_of_others() {
+        require_root();
+        let agent_config = "[policy.grant.till]\ngroups = ['daemon']\n".to_owned();
+        let dev = Dev::start_under(1, Conditions { agent_config, ..Conditions::default() });
+        let (paula, repo) = set_up(&dev);
+
+        build(&paula, &repo, 0);
+        paula.tries("deploy till --env staging").unwrap_err();
+        let said = paula.runs("status r1");
+        assert!(said.contains("grant for till is not for team pay"), "{said}");
+
+        let gate = "gates = [{ prometheus = 'sum(revenue)', below = 1 }]";
+        build(&paula, repo.write("swell.toml", &format!("{WORKER}{gate}")), 1);
+        paula.is_refused("deploy till --env staging", "team_not_allowed");
+    }
+
+    #[test]
+    fn submodule_below_a_local_root_needs_to_be_a_source_of_the_team() {
+        require_root();
+        let root = tempfile::tempdir().unwrap();
+        let library = Repo::of(root.path(), "lib", &example("hello"));
+        let commit = library.write("secret", "of another team").commit("Add a secret");
+        let address = library.path.display().to_string();
+        let runner_config = format!("[git]\nlocal_roots = [{:?}]\n", root.path());
+        let dev = Dev::start_under(0, Conditions { runner_config, ..Conditions::default() });
+        let (paula, repo) = set_up(&dev);
+
+        fs::create_dir(repo.path.join("lib")).unwrap();
+        repo.git(&["update-index", "--add", "--cacheinfo", "160000", &commit, "lib"]);
+        repo.write(".gitmodules", &format!("[submodule \"lib\"]\npath = lib\nurl = {address}\n"));
+        let refused = build(&paula, &repo, 0);
+        assert!(refused.contains("not among the sources of the pipeline's team"), "{refused}");
+
+        dev.ok(&["team", "allow", "pay", "--source", &address]);
+        paula.runs("build till --again");
+    }
 }

@@ -10,6 +10,7 @@ use swell_records::{
     pipeline::{GitLogin, PipelineAction, PipelineEdit, Source},
     protection::{Protection, ProtectionAction},
     rejection::Rejection,
+    release::{Release, release_key},
     repository::RepositoryAction,
     rollout::{Purpose, RolloutAction},
     tables::key,
@@ -348,5 +349,25 @@ fn neither_a_login_nor_the_default_team_reaches_the_sources_of_another_team() {
             Some(GitLogin { address, secret: name("token"), user: None, host_keys: Vec::new() });
         let action = PipelineAction::Edit { name: name("pay"), edit };
         assert_eq!(asks(&mut world, "paula", action), answer);
+    }
+}
+
+#[test]
+fn release_keeps_the_team_that_it_was_built_for_whatever_its_file_claims() {
+    let mut world = world();
+    let (_, mut file) = World::with_fleet(0, FILE);
+    file.service.values_mut().for_each(|service| service.team = name("search"));
+    let earlier = world.release(1, &file);
+
+    admin(&mut world, grant("ada", TeamRole::Developer, Scope::Team(name("pay"))));
+    admin(
+        &mut world,
+        TeamAction::Transfer { owned: Owned::Pipeline(name("shop")), to: name("pay") },
+    );
+    let later = world.release(2, &file);
+
+    for (id, team) in [(earlier, "default"), (later, "pay")] {
+        let release: Release = world.get(release_key(&id));
+        assert!(release.file.service.values().all(|service| service.team.as_str() == team));
     }
 }
