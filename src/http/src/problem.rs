@@ -163,6 +163,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::Secret(_)
         | Rejection::Task(_)
         | Rejection::Placement(_)
+        | Rejection::Accessory(_)
         | Rejection::Domain(_)
         | Rejection::Restore(_)
         | Rejection::Protection(_)

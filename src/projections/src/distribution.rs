@@ -324,5 +324,5 @@ fn artifacts_of<T: ReadTables>(
     let find = |digest: Digest| {
         Ok(tables.get::<Artifact>(&key(digest.hex().as_str()))?.as_ref().map(ArtifactRef::from))
     };
-    release.artifacts().into_iter().map(find).collect()
+    release.delivered().into_iter().map(find).collect()
 }

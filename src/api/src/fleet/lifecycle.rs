@@ -95,6 +95,13 @@ impl From<&Consequence> for ConsequenceView {
                 None,
                 format!("{} and all commits are deleted", count((*refs).into(), "ref")),
             ),
+            Consequence::AccessoryStays(id) => {
+                let detail = format!(
+                    "{0} keeps running; stop it with `swell undeploy {0} --env {1}`",
+                    id.pipeline, id.environment
+                );
+                ("accessory_stays", Some(&id.pipeline), detail)
+            }
             Consequence::DeploysAgain { environment, pipeline } => {
                 let detail = format!(
                     "a push deploys {pipeline} again, unless it removes `auto` from [deploy.{environment}]"

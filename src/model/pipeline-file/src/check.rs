@@ -10,7 +10,7 @@ use swell_values::{
 };
 
 use crate::{
-    Deploy, Diagnostic, PipelineFile, Probe, Service, Strategy, Variable,
+    Deploy, Diagnostic, PipelineFile, Probe, Service, Start, Strategy, Variable,
     read::{DIAGNOSTICS_MAX, nearest},
     variables,
 };
@@ -27,12 +27,17 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
         checker.service(&format!("service.{name}"), service);
     }
 
+    for (name, accessory) in &file.accessory {
+        checker.accessory(name, accessory);
+    }
     checker.fixed_ports();
     for (name, task) in &file.task {
         let path = format!("task.{name}");
         checker.texts(&path, &task.command, &task.env, &|_| false);
         checker.doubly_set(&path, &task.env, task.secrets.keys());
-        checker.known_service(&format!("{path}.service"), task.service.as_ref());
+        if file.accessory_of_task(task).is_none() {
+            checker.known_service(&format!("{path}.service"), task.service.as_ref());
+        }
         if task.time_zone.is_some() && task.cron.is_none() {
             checker.contradiction(
                 &format!("{path}.time_zone"),
@@ -125,6 +130,37 @@ impl Checker<'_> {
             let help = self.which_port(service, "http");
             let message = format!("`{path}.health` does not say which port to probe");
             self.add(&format!("{path}.health.http"), "missing_key", message, Some(help));
+        }
+    }
+
+    fn accessory(&mut self, name: &ServiceName, accessory: &Service) {
+        let path = format!("accessory.{name}");
+        self.service(&path, accessory);
+
+        if self.file.service.contains_key(name) {
+            self.contradiction(&path, format!("`{name}` is also a service"), "rename one of them");
+        }
+
+        let refused = [
+            ("instances", accessory.instances.is_some(), "has one instance"),
+            ("start", accessory.start == Start::Beside, "starts in place"),
+            ("proxy", !accessory.proxy.is_default(), "gets no requests from gateways"),
+        ];
+        for (key, is_set, fact) in refused {
+            if is_set {
+                let message = format!("an accessory {fact}");
+                self.contradiction(&format!("{path}.{key}"), message, format!("remove `{key}`"));
+            }
+        }
+    }
+
+    /// Reports a task of an accessory that a rollout of the application should run.
+    fn own_task(&mut self, path: &str, name: Option<&String>) {
+        let file = self.file;
+        let task = name.and_then(|name| file.task.get(name));
+        if let Some(accessory) = task.and_then(|task| file.accessory_of_task(task)) {
+            let message = format!("a deploy runs no task of the accessory `{accessory}`");
+            self.contradiction(path, message, "let the task inherit from a service");
         }
     }
 
@@ -234,6 +270,7 @@ impl Checker<'_> {
 
     fn deploy(&mut self, path: &str, deploy: &Deploy) {
         for (key, task) in [("before", &deploy.before), ("after", &deploy.after)] {
+            self.own_task(&format!("{path}.{key}"), task.as_ref());
             let Some(task) = task.as_ref().filter(|task| !self.file.task.contains_key(*task))
             else {
                 continue;

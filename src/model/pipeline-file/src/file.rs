@@ -11,8 +11,8 @@ use swell_values::{
 };
 
 use crate::{
-    Build, Cache, Deploy, EnvironmentSettings, Gate, Package, PathFilter, Service, Start, Task,
-    Test, Variable,
+    Build, Cache, Deploy, EnvironmentSettings, Gate, Package, PathFilter, Service, ServiceNetwork,
+    Start, Task, Test, Variable, accessory,
     build::PATHS_MAX,
     paths::{read_dependencies, read_globs},
     read::{Marks, Section, Value},
@@ -23,6 +23,8 @@ use crate::{
 pub const FILE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of services in a pipeline file.
 const SERVICES_MAX: usize = 64;
+/// Maximum number of accessories in a pipeline file.
+const ACCESSORIES_MAX: usize = 16;
 /// Maximum number of tasks in a pipeline file.
 const TASKS_MAX: usize = 64;
 /// Maximum number of environments in a pipeline file.
@@ -59,6 +61,12 @@ pub struct PipelineFile {
     /// The long-running programs of the release, by name.
     #[schemars(with = "BTreeMap<String, Service>")]
     pub service: BTreeMap<ServiceName, Service>,
+    /// Databases and caches beside the application, by name. Each has one instance, which deploys
+    /// and rollbacks leave alone. The keys are those of a service, except `instances`, `start` and
+    /// `proxy`. By default, its first port is probed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, Service>")]
+    pub accessory: BTreeMap<ServiceName, Service>,
     /// Commands that run to completion: before or after a rollout, on a schedule, or on request.
     pub task: BTreeMap<String, Task>,
     /// Settings that differ between environments, by environment name.
@@ -77,6 +85,12 @@ impl PipelineFile {
             let items = value.items("a list of tables: write `[[cache]]`", CACHES_MAX)?;
             Some(items.into_iter().filter_map(Cache::read).collect())
         };
+
+        // Only a private network has the names of accessories.
+        let accessory: BTreeMap<ServiceName, Service> =
+            read_all(root, "accessory", ACCESSORIES_MAX, accessory::read);
+        let network = (!accessory.is_empty()).then_some(ServiceNetwork::Private);
+
         let file = Self {
             paths: root.or("paths", Vec::new(), |value| read_globs(&value, PATHS_MAX)),
             paths_ignore: root
@@ -87,7 +101,8 @@ impl PipelineFile {
             cache: root.or("cache", Vec::new(), caches),
             test: root.opt("test", Test::read),
             package: root.opt("package", Package::read),
-            service: read_all(root, "service", SERVICES_MAX, Service::read),
+            service: read_all(root, "service", SERVICES_MAX, |value| Service::read(value, network)),
+            accessory,
             task: read_all(root, "task", TASKS_MAX, Task::read)
                 .into_iter()
                 .map(|(name, task): (PortName, _)| (name.to_string(), task))
@@ -162,11 +177,16 @@ impl PipelineFile {
     /// files, or if every service has an image.
     pub fn can_be_built(&self) -> bool {
         self.package.is_some()
-            || !self.service.is_empty()
-                && self.service.values().all(|service| service.image.is_some())
+            || self.programs().next().is_some()
+                && self.programs().all(|service| service.image.is_some())
     }
 
-    /// The layers of all pinned images. A layer that several services share appears several times.
+    /// The services, and then the accessories.
+    pub fn programs(&self) -> impl Iterator<Item = &Service> {
+        self.service.values().chain(self.accessory.values())
+    }
+
+    /// The layers of the services' images. A layer that several share appears several times.
     pub fn layers(&self) -> impl Iterator<Item = &Layer> {
         self.service
             .values()

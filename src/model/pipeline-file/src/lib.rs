@@ -5,6 +5,7 @@
 //! - [`expand`] replaces `${…}` on a target.
 //! - [`json_schema`] returns the published schema.
 
+mod accessory;
 mod analysis;
 mod build;
 mod check;

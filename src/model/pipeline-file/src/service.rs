@@ -67,7 +67,7 @@ pub struct Service {
     #[schemars(with = "u32")]
     pub instances: Option<u32>,
     /// Whether each instance has a network of its own, or uses the target's. Default: "auto" for a
-    /// service with `image`, otherwise "host".
+    /// service with `image`, otherwise "host"; "private" in a file with accessories.
     #[serde(skip_serializing_if = "ServiceNetwork::is_host")]
     pub network: ServiceNetwork,
     /// The ports that the service listens on, by name. On the host's network, a number is a fixed
@@ -182,12 +182,8 @@ impl Service {
         self.fixed_ports().next().is_some()
     }
 
-    pub(super) fn read(value: Value<'_>) -> Option<Self> {
-        Self::read_on(value, None)
-    }
-
     /// Reads a service. `network` replaces the usual default of that key.
-    pub(super) fn read_on(value: Value<'_>, network: Option<ServiceNetwork>) -> Option<Self> {
+    pub(super) fn read(value: Value<'_>, network: Option<ServiceNetwork>) -> Option<Self> {
         let section = value.section()?;
         let image = section.opt("image", |value| value.parsed::<ImageName>(r#""python:3.13""#));
         let image = image.filter(|name| name.as_str() != "host");

@@ -24,7 +24,7 @@ pub struct Task {
     /// The program and its arguments. The program's path is relative to the release's directory.
     /// `${…}` is expanded, except for ports.
     pub command: Vec<String>,
-    /// The service whose image, variables, secrets, data directories and limits the task inherits.
+    /// The service or accessory whose image, variables, secrets, data and limits the task inherits.
     /// Default: the first service that speaks HTTP, otherwise the first service.
     #[serde(default)]
     #[schemars(with = "String")]

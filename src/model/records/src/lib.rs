@@ -8,6 +8,7 @@
 //! - `event`, `change`: what people and subscribers learn about a change
 
 pub mod access;
+pub mod accessory;
 pub mod archive;
 pub mod authority;
 pub mod backup;

@@ -12,6 +12,7 @@
 //! - `trust`, `sharing`, `weakening`: whose caches and which neighbors a protected environment
 //!   accepts, and what makes its protection weaker
 //! - `copies`: releases with the same content
+//! - `accessory`: how accessories differ from their definitions, and when a deploy waits for them
 //! - `assignment`: what each target should run
 //! - `branches`, `push`: the refs of a pipeline, and which pushes are built
 //! - `detachment`: the deployments that a restored cluster leaves alone
@@ -19,6 +20,7 @@
 //! - `health`, `failing_requests`: how a deployment is doing now
 
 pub mod access;
+pub mod accessory;
 pub mod apply;
 pub mod archive;
 pub mod assignment;

@@ -10,7 +10,7 @@ use swell_records::{
     pipeline::{AllowedSources, Pipeline, Source},
     rejection::{Rejection, RuleError},
     release::Release,
-    rollout::deployments_of,
+    rollout::deployments_with_accessories,
     tables::{ReadTables, Record, Scan, Tables, TablesError, key},
     team::{Grant, GrantByScope, Owned, Ownership, Scope, Team, TeamRejection},
     token::grant::joined,
@@ -86,8 +86,8 @@ pub fn implied_team<T: ReadTables>(
 
 /// Whether the fleet runs a pipeline that a restored state lacks, and whose team is thus unknown.
 pub(crate) fn is_lost<T: ReadTables>(tables: &T, name: &PipelineName) -> Result<bool, TablesError> {
-    Ok(tables.get::<Ownership>(&Owned::Pipeline(name.clone()).key())?.is_none()
-        && !deployments_of(tables, name)?.is_empty()
+    Ok(tables.get::<Ownership>(&Owned::Pipeline(name.owner()).key())?.is_none()
+        && !deployments_with_accessories(tables, name)?.is_empty()
         && !tables.scan::<Team>(&Scan::all(), 1)?.is_empty())
 }
 

@@ -106,9 +106,12 @@ pub fn check_entry<T: ReadTables>(
     }
 
     // An administrator's change of settings needs no promotion, because the settings are specific
-    // to this environment and no other environment could test them.
-    let is_exempt =
-        ran_here || clearance.is_unchanged || same_build.is_some() && may_vouch(&release.by);
+    // to this environment and no other environment could test them. For an accessory, the
+    // application's release has met the requirement.
+    let is_exempt = ran_here
+        || id.pipeline.is_accessory()
+        || clearance.is_unchanged
+        || same_build.is_some() && may_vouch(&release.by);
     if is_exempt {
         clearance.promotion.clone_from(&protection.promotion);
     }
@@ -195,6 +198,7 @@ pub fn check_request<T: ReadTables>(
         tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
     if let Some(by) = by
         && protection.approvals == 0
+        && !release.id.pipeline.is_accessory()
         && here.is_none_or(|here| here.stable.is_none())
     {
         let deployment = Resource::deployment(&environment.name, &release.id.pipeline);

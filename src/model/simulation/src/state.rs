@@ -161,8 +161,11 @@ pub fn begins(action: &RolloutAction) -> bool {
 pub fn rollout_of(action: &Action) -> Option<RolloutId> {
     let Action::Rollout(action) = action else { return None };
     Some(match action {
-        RolloutAction::Create { .. } | RolloutAction::Reconfigure { .. } => return None,
-        RolloutAction::Start { rollout, .. }
+        RolloutAction::Create { .. }
+        | RolloutAction::Reconfigure { .. }
+        | RolloutAction::ApplyAccessory(_) => return None,
+        RolloutAction::StartAccessories { rollout }
+        | RolloutAction::Start { rollout, .. }
         | RolloutAction::Reject { rollout, .. }
         | RolloutAction::AssignTargets { rollout, .. }
         | RolloutAction::RecordElapsed { rollout, .. }

@@ -28,6 +28,9 @@ pub struct IdError {
 /// The longest name, in bytes: it must fit a DNS label, a cgroup and a file name.
 pub const NAME_BYTES_MAX: usize = 63;
 
+/// Joins the names of a pipeline and of one of its accessories, as in `shop+db`.
+pub const ACCESSORY_SEPARATOR: char = '+';
+
 fn is_name(text: &str) -> bool {
     let bytes = text.as_bytes();
     bytes.len() <= NAME_BYTES_MAX
@@ -35,6 +38,10 @@ fn is_name(text: &str) -> bool {
         && bytes.iter().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
         && !bytes.ends_with(b".")
         && !bytes.windows(2).any(|pair| pair == b"..")
+}
+
+fn is_pipeline_name(text: &str) -> bool {
+    text.len() <= NAME_BYTES_MAX && text.splitn(2, ACCESSORY_SEPARATOR).all(is_name)
 }
 
 /// Id of an agent: 32 random hexadecimal digits, generated once on its machine.
@@ -48,7 +55,7 @@ pub struct AgentId(pub String);
 pub struct GatewayId(pub String);
 
 macro_rules! names {
-    ($($(#[$doc:meta])* $name:ident, $expected:literal;)*) => {$(
+    ($is_valid:ident: $($(#[$doc:meta])* $name:ident, $expected:literal;)*) => {$(
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
         #[serde(transparent)]
@@ -65,7 +72,7 @@ macro_rules! names {
             type Err = IdError;
 
             fn from_str(text: &str) -> Result<Self, IdError> {
-                if is_name(text) { Ok(Self(SmolStr::new(text))) } else { Err(IdError { text: text.to_owned(), expected: $expected }) }
+                if $is_valid(text) { Ok(Self(SmolStr::new(text))) } else { Err(IdError { text: text.to_owned(), expected: $expected }) }
             }
         }
 
@@ -80,15 +87,20 @@ macro_rules! names {
                 // Avoids `parse`, which would copy the text again. A server reads millions of names
                 // at startup.
                 let text = SmolStr::deserialize(deserializer)?;
-                if is_name(&text) { Ok(Self(text)) } else { Err(de::Error::custom(IdError { text: text.into(), expected: $expected })) }
+                if $is_valid(&text) { Ok(Self(text)) } else { Err(de::Error::custom(IdError { text: text.into(), expected: $expected })) }
             }
         }
     )*};
 }
 
 names! {
-    /// Name of a pipeline.
+    is_pipeline_name:
+    /// Name of a pipeline. An accessory is deployed like a pipeline, under the name `shop+db`.
     PipelineName, "a pipeline's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
+}
+
+names! {
+    is_name:
     /// Name of a hosted repository.
     RepositoryName, "a repository's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of an environment.
@@ -115,6 +127,35 @@ names! {
     ForgeName, "a forge's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
     /// Name of a service's port, as written in `swell.toml`.
     PortName, "a port's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit";
+}
+
+impl PipelineName {
+    /// The name under which this pipeline's `accessory` is deployed.
+    ///
+    /// # Errors
+    /// When both names together are too long.
+    pub fn with_accessory(&self, accessory: &ServiceName) -> Result<Self, IdError> {
+        format!("{self}{ACCESSORY_SEPARATOR}{accessory}").parse()
+    }
+
+    /// The pipeline whose team, secrets and grants apply: `shop` for both `shop` and `shop+db`.
+    pub fn owner(&self) -> Self {
+        match self.0.split_once(ACCESSORY_SEPARATOR) {
+            Some((owner, _)) => Self(SmolStr::new(owner)),
+            None => self.clone(),
+        }
+    }
+
+    /// The accessory's own name: `db` for `shop+db`. None for a pipeline.
+    pub fn accessory(&self) -> Option<ServiceName> {
+        let (_, accessory) = self.0.split_once(ACCESSORY_SEPARATOR)?;
+        Some(ServiceName(SmolStr::new(accessory)))
+    }
+
+    /// Whether this names an accessory.
+    pub fn is_accessory(&self) -> bool {
+        self.0.contains(ACCESSORY_SEPARATOR)
+    }
 }
 
 impl Default for TeamName {
@@ -262,6 +303,11 @@ impl DeploymentId {
     pub fn new(pipeline: &PipelineName, environment: &EnvironmentName) -> Self {
         Self { pipeline: pipeline.clone(), environment: environment.clone() }
     }
+
+    /// The deployment that an accessory belongs to. Any other deployment belongs to itself.
+    pub fn owner(&self) -> Self {
+        Self::new(&self.pipeline.owner(), &self.environment)
+    }
 }
 
 impl FromStr for DeploymentId {
@@ -345,6 +391,18 @@ mod tests {
             let decoded = rmp_serde::from_slice::<PipelineName>(&rmp_serde::to_vec(bad).unwrap());
             assert_eq!(decoded.unwrap_err().to_string(), error.to_string());
         }
+    }
+
+    #[test]
+    fn accessory_is_named_after_its_pipeline() {
+        let name: PipelineName = "shop+db".parse().unwrap();
+        assert_eq!(name.owner().as_str(), "shop");
+        assert_eq!(name.owner().with_accessory(&name.accessory().unwrap()).unwrap(), name);
+
+        for bad in ["shop+", "+db", "shop+db+x", "shop+..", &format!("{}+db", "x".repeat(61))] {
+            assert!(bad.parse::<PipelineName>().is_err(), "{bad}");
+        }
+        assert!("shop+db".parse::<ServiceName>().is_err());
     }
 
     #[test]

@@ -79,6 +79,8 @@ pub enum Consequence {
     RefsDeleted(u32),
     /// The environment's own value of this secret is deleted.
     SecretDeleted(SecretId),
+    /// An accessory keeps running after its application has stopped.
+    AccessoryStays(DeploymentId),
     /// The pipeline's next release may start a rollout to the environment.
     DeploysAgain {
         environment: EnvironmentName,
@@ -135,7 +137,11 @@ impl Consequence {
             | NamedInFile { .. }
             | DataStays(_) => true,
             Instances(change) => change.stops + change.empty_starts > 0,
-            DeploysAgain { .. } | BranchesBuilt(_) | SourceFollows(_) | Weakens(_) => false,
+            AccessoryStays(_)
+            | DeploysAgain { .. }
+            | BranchesBuilt(_)
+            | SourceFollows(_)
+            | Weakens(_) => false,
         }
     }
 }

@@ -17,6 +17,7 @@ use swell_values::{
 
 use crate::{
     access::Forbidden,
+    accessory::AccessoryRejection,
     archive::ArchiveRejection,
     cluster::clock::CLOCK_CONFIRM_AFTER,
     domain::DomainRejection,
@@ -73,6 +74,12 @@ impl From<IdentityRejection> for RuleError {
 impl From<ServerRejection> for RuleError {
     fn from(rejection: ServerRejection) -> Self {
         Self::Rejected(rejection.into())
+    }
+}
+
+impl From<AccessoryRejection> for RuleError {
+    fn from(rejection: AccessoryRejection) -> Self {
+        Self::Rejected(Rejection::Accessory(Box::new(rejection)))
     }
 }
 
@@ -202,6 +209,8 @@ pub enum Rejection {
     Task(#[from] TaskRejection),
     #[error(transparent)]
     Placement(Box<PlacementRejection>),
+    #[error(transparent)]
+    Accessory(Box<AccessoryRejection>),
     #[error(transparent)]
     Domain(Box<DomainRejection>),
     #[error(transparent)]
@@ -384,6 +393,7 @@ impl Rejection {
             Rejection::Restore(rejection) => rejection.code(),
             Rejection::Task(rejection) => rejection.code(),
             Rejection::Placement(rejection) => rejection.code(),
+            Rejection::Accessory(rejection) => rejection.code(),
             Rejection::Domain(rejection) => rejection.code(),
             Rejection::Team(rejection) => rejection.code(),
             Rejection::Forbidden(forbidden) => forbidden.code(),
@@ -444,6 +454,7 @@ impl Rejection {
             Rejection::Secret(rejection) => rejection.hint(),
             Rejection::Task(rejection) => rejection.hint(),
             Rejection::Placement(rejection) => rejection.hint(),
+            Rejection::Accessory(rejection) => rejection.hint(),
             Rejection::Domain(rejection) => rejection.hint(),
             Rejection::Restore(rejection) => rejection.hint(),
             Rejection::Protection(rejection) => rejection.hint(),

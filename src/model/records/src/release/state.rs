@@ -139,8 +139,17 @@ pub struct Release {
 }
 
 impl Release {
-    /// The release's own artifact, and the layers of its images.
+    /// What servers keep for the release: [`Self::delivered`], and the images of its accessories.
     pub fn artifacts(&self) -> BTreeSet<Digest> {
+        let mut all = self.delivered();
+        for image in self.file.accessory.values().filter_map(|one| one.pinned.as_ref()) {
+            all.extend(image.layers.iter().map(|layer| layer.digest));
+        }
+        all
+    }
+
+    /// What targets fetch: the release's own artifact, and the layers of its services' images.
+    pub fn delivered(&self) -> BTreeSet<Digest> {
         self.file.layers().map(|layer| layer.digest).chain([self.artifact]).collect()
     }
 }

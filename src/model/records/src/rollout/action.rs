@@ -15,7 +15,9 @@ use super::{
     processes::ProcessEvidence,
     watch::WatchStep,
 };
-use crate::{failing_requests::FailureRate, gate::Gate, rejection::Rejection};
+use crate::{
+    accessory::ApplyAccessory, failing_requests::FailureRate, gate::Gate, rejection::Rejection,
+};
 
 /// Actions on rollouts. The rollout's actor proposes them, unless a variant says otherwise. They
 /// are rejected once the rollout has ended.
@@ -48,6 +50,12 @@ pub enum RolloutAction {
         #[serde(default)]
         options: DeployOptions,
     },
+    /// Creates a release of an accessory, and a rollout for it: `release.created`,
+    /// `rollout.created`. Proposed by users.
+    ApplyAccessory(Box<ApplyAccessory>),
+    /// Creates releases and rollouts for the accessories that a waiting deploy needs and that do
+    /// not run: `release.created`, `rollout.created`. Cancels the deploy if one is refused.
+    StartAccessories { rollout: RolloutId },
     /// Starts a rollout that is no longer blocked, with the given plan: `rollout.started`.
     Start {
         rollout: RolloutId,

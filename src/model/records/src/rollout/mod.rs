@@ -17,7 +17,7 @@ pub mod watch;
 pub use self::{
     action::RolloutAction,
     aggregate::Rollout,
-    deployed::deployments_of,
+    deployed::{accessories_of, deployments_of, deployments_with_accessories},
     deployment::{
         Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, HISTORY_MAX, PastRollout,
         Quarantined, Rotation, default_goal, deployment_key, irreversible_since, running_rollback,

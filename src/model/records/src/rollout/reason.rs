@@ -9,7 +9,7 @@ use swell_analysis::{Assessment, Carried, Concern, Details, Weight};
 use swell_pipeline_file::{Compare, Thousandths};
 use swell_values::{
     digest::Digest,
-    ids::{EnvironmentName, RolloutId, ServiceName, TargetName, TaskId},
+    ids::{EnvironmentName, PipelineName, RolloutId, ServiceName, TargetName, TaskId},
     principal::Principal,
     text::cut,
     units::{BasisPoints, Millis, Timestamp},
@@ -78,6 +78,8 @@ pub enum BlockReason {
         approvers: Option<Vec<String>>,
         is_pusher_known: bool,
     },
+    /// An accessory is being deployed by `rollout`, or else is not healthy.
+    Accessory { accessory: PipelineName, rollout: Option<RolloutId> },
     /// The leader has not planned the rollout yet.
     Planning,
 }
@@ -95,6 +97,8 @@ pub enum StartReason {
     /// The release was deployed to the named environment, which the rollout's environment follows
     /// according to the pipeline file.
     Follows(EnvironmentName),
+    /// This deploy of the application needs the accessory.
+    NeededBy(RolloutId),
     /// The watch found the release of `rollout` bad, after that rollout had ended.
     Watch { rollout: RolloutId, evidence: Box<Evidence> },
 }
@@ -107,6 +111,7 @@ impl StartReason {
             StartReason::Branch(_)
             | StartReason::Upload(_)
             | StartReason::Follows(_)
+            | StartReason::NeededBy(_)
             | StartReason::Watch { .. } => None,
         }
     }
@@ -361,6 +366,7 @@ impl WaitReason {
         match self {
             WaitReason::Blocked(BlockReason::Rollout(_)) => "rollout",
             WaitReason::Blocked(BlockReason::Restart) => "restart",
+            WaitReason::Blocked(BlockReason::Accessory { .. }) => "accessory",
             WaitReason::Blocked(BlockReason::Recheck { .. }) => "recheck",
             WaitReason::Blocked(BlockReason::Frozen(_)) => "frozen",
             WaitReason::Blocked(BlockReason::Planning) => "planning",

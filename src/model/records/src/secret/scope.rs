@@ -83,8 +83,9 @@ impl Scope {
             }
         };
 
-        if !self.pipelines.contains(pipeline) {
-            return Err(Withheld::Pipeline(pipeline.clone()));
+        let owner = pipeline.owner();
+        if !self.pipelines.contains(&owner) {
+            return Err(Withheld::Pipeline(owner));
         }
         if !is_allowed {
             return Err(otherwise);

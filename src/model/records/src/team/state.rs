@@ -87,7 +87,11 @@ impl Owned {
     /// The team that has this name. A name without a record belongs to the default team. None if
     /// the name's team was removed.
     pub fn team<T: ReadTables>(&self, tables: &T) -> Result<Option<TeamName>, TablesError> {
-        let record: Option<Ownership> = tables.get(&self.key())?;
+        let key = match self {
+            Self::Pipeline(name) => Self::Pipeline(name.owner()).key(),
+            Self::Repository(_) => self.key(),
+        };
+        let record: Option<Ownership> = tables.get(&key)?;
         Ok(record.map_or_else(|| Some(TeamName::default()), |record| record.team))
     }
 }

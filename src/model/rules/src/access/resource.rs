@@ -5,7 +5,7 @@ use swell_records::{
     fleet::Environment,
     image::{ImageByName, find_stored},
     pipeline::{Pipeline, Source},
-    rollout::deployments_of,
+    rollout::deployments_with_accessories,
     tables::{ReadTables, TablesError, key},
     team::{Owned, Scope, ServiceAccountId, Team},
     token,
@@ -81,7 +81,7 @@ impl Resource {
             }
             Self::Pipeline(name) | Self::Deployment(DeploymentId { pipeline: name, .. }) => {
                 facts.owner = owner(tables, &Owned::Pipeline(name.clone()))?;
-                facts.pipelines = vec![name.clone()];
+                facts.pipelines = vec![name.owner()];
             }
         }
 
@@ -168,7 +168,7 @@ fn is_any_protected<T: ReadTables>(
     pipelines: &[PipelineName],
 ) -> Result<bool, TablesError> {
     for pipeline in pipelines {
-        for deployment in deployments_of(tables, pipeline)? {
+        for deployment in deployments_with_accessories(tables, pipeline)? {
             let found: Option<Environment> = tables.get(&key(deployment.environment.as_str()))?;
             if found.is_some_and(|found| found.policy.protection.is_set()) {
                 return Ok(true);

@@ -9,8 +9,8 @@ use swell_records::{
     event::{Event, EventKind},
     image::StoredImage,
     release::{Artifact, Release},
-    rollout::RolloutHead,
-    tables::{ReadTables, Scan, TablesError, key},
+    rollout::{DeploymentByPipeline, RolloutHead, deployed::records_of_accessories},
+    tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     task::TaskRun,
     team::{Scope, Team},
 };
@@ -174,7 +174,7 @@ impl Rights {
     }
 
     /// The pipelines that a list covers, by name: the `wanted` one unless it is hidden, or else all
-    /// that the principal may read. None if the list needs no filter.
+    /// that the principal may read, with their accessories. None if the list needs no filter.
     pub fn listed_pipelines<T: ReadTables>(
         &self,
         tables: &T,
@@ -186,7 +186,18 @@ impl Rights {
         }
 
         let visible = self.visible(tables)?;
-        if visible.is_all() { Ok(None) } else { visible.existing_pipelines(tables).map(Some) }
+        if visible.is_all() {
+            return Ok(None);
+        }
+
+        let mut names = BTreeSet::new();
+        for name in visible.existing_pipelines(tables)? {
+            let accessories: Vec<DeploymentByPipeline> =
+                records_of_accessories(tables, &Key::all(), &name, SCAN_RECORDS_MAX)?;
+            names.extend(accessories.into_iter().map(|place| place.pipeline));
+            names.insert(name);
+        }
+        Ok(Some(names.into_iter().collect()))
     }
 
     /// Those of `events` that the principal may not see. `tables` must not be older than they are.

@@ -59,7 +59,7 @@ impl Visible {
 
     /// Whether the principal may read the pipeline.
     pub fn pipeline(&self, name: &PipelineName) -> bool {
-        self.contains(&Owned::Pipeline(name.clone()))
+        self.contains(&Owned::Pipeline(name.owner()))
     }
 
     /// Whether the principal may read the repository.

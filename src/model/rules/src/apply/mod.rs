@@ -134,6 +134,7 @@ fn dispatch<T: Tables>(
         crate::authorization::check(context.tables, &command.principal, &command.action)?;
     }
     crate::upgrade::refusals::check(context.tables, &command.action)?;
+    crate::accessory::refusals::check_action(&command.action)?;
     check_dependents(context.tables, &command.action)?;
     crate::detachment::rules::check_action(context.tables, &command.action)?;
     match &command.action {

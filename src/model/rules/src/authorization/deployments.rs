@@ -92,6 +92,11 @@ impl<T: ReadTables> Proposer<'_, T> {
             | RolloutAction::Reconfigure { environment, release, .. } => {
                 self.may_in(Permission::Deploy, environment, &release.pipeline)
             }
+            RolloutAction::ApplyAccessory(wanted) => {
+                let id = &wanted.deployment;
+                self.may_in(Permission::Deploy, &id.environment, &id.pipeline)?;
+                self.may_in(Permission::Restart, &id.environment, &id.pipeline)
+            }
             RolloutAction::Pause { rollout, .. } => self.stop(Permission::Pause, *rollout),
             RolloutAction::Abort { rollout, .. } => self.stop(Permission::Abort, *rollout),
             RolloutAction::Resume { rollout } => {
@@ -101,6 +106,7 @@ impl<T: ReadTables> Proposer<'_, T> {
                 self.may_steer(Permission::SkipGate, &self.head(*rollout)?)
             }
             RolloutAction::Start { .. }
+            | RolloutAction::StartAccessories { .. }
             | RolloutAction::Reject { .. }
             | RolloutAction::AssignTargets { .. }
             | RolloutAction::RecordElapsed { .. }
@@ -119,6 +125,10 @@ impl<T: ReadTables> Proposer<'_, T> {
 
     fn roll_back(&self, environment: &EnvironmentName, to: &ReleaseId) -> Checked {
         self.may_in(Permission::RollBack, environment, &to.pipeline)?;
+        if to.pipeline.is_accessory() {
+            self.may_in(Permission::Restart, environment, &to.pipeline)?;
+        }
+
         match self.tables.get::<Deployment>(&deployment_key(environment, &to.pipeline))? {
             Some(deployment) if self.goes_further(&deployment, to)? => {
                 self.may_in(Permission::RollBackFurther, environment, &to.pipeline)

@@ -41,7 +41,7 @@ impl Comparison {
     ) -> Result<Option<Self>, TablesError> {
         let Some(detachment) = &deployment.detached else { return Ok(None) };
         let environment: Option<Environment> = tables.get(&key(deployment.environment.as_str()))?;
-        let pipeline: Option<Pipeline> = tables.get(&key(deployment.pipeline.as_str()))?;
+        let pipeline: Option<Pipeline> = tables.get(&key(deployment.pipeline.owner().as_str()))?;
 
         let mut newest = Vec::new();
         for (release, targets) in

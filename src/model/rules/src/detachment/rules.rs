@@ -13,7 +13,7 @@ use swell_records::{
     restore::{Consent, Detachment, MigrationChoice, Restore, RestoreRejection},
     rollout::{
         Deployment, Purpose, RolloutAction, deployed::deployments_in, deployment_key,
-        deployments_of,
+        deployments_with_accessories,
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     task::{TaskAction, TaskHistory},
@@ -52,7 +52,7 @@ pub(crate) fn check_action<T: ReadTables>(tables: &T, action: &Action) -> Result
             }
         }
         Action::Pipeline(PipelineAction::Rename { to, .. }) => {
-            check_unused(deployments_of(tables, to)?)
+            check_unused(deployments_with_accessories(tables, to)?)
         }
         Action::Environment(EnvironmentAction::Rename { to, .. }) => {
             check_unused(deployments_in(tables, to)?)
@@ -227,7 +227,9 @@ fn check_not_older<T: ReadTables>(
         Some(stable) => tables.get(&release_key(stable))?,
         None => None,
     };
-    let is_from_backup = release.id.number < restore.first_release
+    // The number of an accessory's release does not show how old its definition is.
+    let is_from_backup = release.id.pipeline.is_accessory()
+        || release.id.number < restore.first_release
         || recorded.is_some_and(|recorded| recorded.commit == release.commit);
     let has_silent = !members(tables, &deployment.environment)?.is_subset(&restore.surveyed);
     if is_from_backup && (has_silent || detachment.has_lost_release) {

@@ -156,6 +156,10 @@ pub fn routed_services<T: ReadTables>(
     tables: &T,
     id: &DeploymentId,
 ) -> Result<Vec<RoutedService>, TablesError> {
+    if id.pipeline.is_accessory() {
+        return Ok(Vec::new());
+    }
+
     let deployment: Option<Deployment> =
         tables.get(&deployment_key(&id.environment, &id.pipeline))?;
     let Some(deployment) = deployment else { return Ok(Vec::new()) };

@@ -267,9 +267,9 @@ fn removed_pipelines<T: ReadTables>(
         targets.iter().flat_map(|target| &target.reports).map(|report| &report.pipeline).collect();
     let mut removed = BTreeSet::new();
     for pipeline in reported {
-        removed.extend(
-            tables.get::<ReleaseNumbers>(&key(pipeline.as_str()))?.map(|numbers| numbers.pipeline),
-        );
+        if tables.get::<ReleaseNumbers>(&key(pipeline.owner().as_str()))?.is_some() {
+            removed.insert(pipeline.clone());
+        }
     }
     Ok(removed)
 }

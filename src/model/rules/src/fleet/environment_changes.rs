@@ -73,7 +73,7 @@ pub(super) fn undeploy<T: Tables>(
     let environment: Option<Environment> = context.tables.get(&key(name.as_str()))?;
     if !deployment.is_detached() {
         context.environment(name)?;
-        context.pipeline(pipeline)?;
+        context.pipeline(&pipeline.owner())?;
     }
 
     context.check_revision(&subject, environment.as_ref().map_or(0, |known| known.revision))?;

@@ -25,7 +25,7 @@ pub(crate) fn missing<'f, T: ReadTables>(
     pipeline: &PipelineName,
     file: &'f PipelineFile,
 ) -> Result<Option<&'f ImageName>, TablesError> {
-    for name in file.service.values().filter_map(|service| service.image.as_ref()) {
+    for name in file.programs().filter_map(|service| service.image.as_ref()) {
         if image_for(tables, pipeline, name.as_str())?.is_none() {
             return Ok(Some(name));
         }
@@ -47,9 +47,9 @@ pub(crate) fn pin<T: Tables>(
     let mut file = file.clone();
     super::network::resolve(context.tables, pipeline, &mut file)?;
 
-    for service in file.service.values_mut() {
+    for service in file.service.values_mut().chain(file.accessory.values_mut()) {
         service.team = team.clone();
-        let mut earlier = base.into_iter().flat_map(|base| base.service.values());
+        let mut earlier = base.into_iter().flat_map(PipelineFile::programs);
         service.pinned = earlier
             .find(|earlier| earlier.image == service.image)
             .and_then(|earlier| earlier.pinned.clone());

@@ -6,14 +6,15 @@ use swell_records::{
     build::{Build, BuildByCommit, BuildByPipeline, cache::SavedCache, index},
     event::EventKind,
     fleet::observation::Observation,
+    fleet::observed::forget_pipeline,
     lifecycle::{Cleanup, Successor},
     rejection::{Rejection, RuleError},
     release::{
         Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, put_artifact,
         release_key,
     },
-    rollout::{RolloutByPipeline, record},
-    tables::{Archivable, ReadTables, Record, Scan, Tables, key},
+    rollout::{RolloutByPipeline, deployed::records_of_accessories, record},
+    tables::{Archivable, Key, ReadTables, Record, Scan, Tables, key},
 };
 use swell_values::{
     ids::{BuildId, PipelineName},
@@ -52,17 +53,17 @@ pub(crate) fn step<T: Tables>(
     // In this order, a record is removed only after the records that refer to it.
     let has_cleaned = match subject {
         Subject::Pipeline(name) => {
-            some(context, name, |context, listed: BuildByPipeline| {
-                build(context, listed.build, to)
-            })? || some(context, name, |context, listed| rollout(context, listed, to))?
+            of_accessories(context, name)?
+                || some(context, name, |context, listed: BuildByPipeline| {
+                    build(context, listed.build, to)
+                })?
+                || some(context, name, |context, listed| rollout(context, listed, to))?
                 || some(context, name, |context, kept| release(context, kept, to))?
                 || some(context, name, |context, listed| artifact(context, listed, to))?
                 || some(context, name, |context, saved: SavedCache| {
                     Ok(saved.remove(context.tables)?)
                 })?
-                || some(context, name, |context, seen: Observation| {
-                    Ok(context.tables.delete::<Observation>(&seen.key())?)
-                })?
+                || some(context, name, observation)?
         }
         _ => false,
     };
@@ -72,6 +73,40 @@ pub(crate) fn step<T: Tables>(
         context.event(subject.clone(), EventKind::CleanupFinished);
     }
     Ok(subject.clone())
+}
+
+/// Deletes the next records of the accessories of `owner`, and returns whether there were any.
+fn of_accessories<T: Tables>(
+    context: &mut Context<'_, T>,
+    owner: &PipelineName,
+) -> Result<bool, RuleError> {
+    if let Some(RolloutByPipeline { pipeline, .. }) = first_of_accessories(context, owner)? {
+        return some(context, &pipeline, |context, listed| rollout(context, listed, None));
+    }
+    if let Some(Release { id, .. }) = first_of_accessories(context, owner)? {
+        return some(context, &id.pipeline, |context, kept| release(context, kept, None));
+    }
+
+    let Some(Observation { report, .. }) = first_of_accessories(context, owner)? else {
+        return Ok(false);
+    };
+    let targets = context.all_targets();
+    forget_pipeline(context.tables, &targets, &report.pipeline)?;
+    some(context, &report.pipeline, observation)
+}
+
+fn first_of_accessories<T: Tables, R: Record>(
+    context: &Context<'_, T>,
+    owner: &PipelineName,
+) -> Result<Option<R>, RuleError> {
+    Ok(records_of_accessories(&*context.tables, &Key::all(), owner, 1)?.pop())
+}
+
+fn observation<T: Tables>(
+    context: &mut Context<'_, T>,
+    seen: Observation,
+) -> Result<(), RuleError> {
+    Ok(context.tables.delete::<Observation>(&seen.key())?)
 }
 
 /// Calls `clean` on the next batch of records of `pipeline`, and returns whether there were any.

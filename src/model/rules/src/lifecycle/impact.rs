@@ -13,11 +13,14 @@ use swell_records::{
     rejection::{Rejection, RuleError},
     release::Release,
     repository::{Repository, RepositoryAction},
-    rollout::{Deployment, deployed::deployments_in, deployment_key, deployments_of},
+    rollout::{
+        Deployment, accessories_of, deployed::deployments_in, deployment_key,
+        deployments_with_accessories,
+    },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 use swell_values::{
-    ids::{EnvironmentName, PipelineName},
+    ids::{DeploymentId, EnvironmentName, PipelineName},
     subject::Subject,
 };
 
@@ -64,7 +67,7 @@ pub(crate) fn check_dependents<T: ReadTables>(
             )
         }
         Action::Pipeline(PipelineAction::Rename { name, .. } | PipelineAction::Remove { name }) => {
-            let mut blockers = in_use(deployments_of(tables, name)?);
+            let mut blockers = in_use(deployments_with_accessories(tables, name)?);
             blockers.extend(open_builds(tables, name)?);
             (Subject::Pipeline(name.clone()), blockers)
         }
@@ -148,7 +151,7 @@ pub fn consequences<T: ReadTables>(
             found.all.push(Consequence::HistoryDeleted(name.clone()));
             let secrets = of_pipeline(tables, name)?.into_iter();
             found.all.extend(secrets.map(|secret| Consequence::SecretDeleted(secret.id)));
-            found.bound_data(deployments_of(tables, name)?)?;
+            found.bound_data(deployments_with_accessories(tables, name)?)?;
             found.data(name)?;
         }
         Action::Repository(RepositoryAction::Rename { name, .. }) => {
@@ -195,6 +198,10 @@ impl<T: ReadTables> Found<'_, T> {
             let Deployment { environment, pipeline, .. } = deployment;
             self.all.push(Consequence::Stops { environment, pipeline, targets });
         }
+
+        let accessories = accessories_of(self.tables, &DeploymentId::new(pipeline, environment))?;
+        let running = accessories.iter().filter(|accessory| accessory.is_in_use());
+        self.all.extend(running.map(|accessory| Consequence::AccessoryStays(accessory.id())));
         if self
             .newest_file(pipeline)?
             .is_some_and(|file| !file.deploy_to(environment).auto.is_empty())
@@ -240,7 +247,7 @@ impl<T: ReadTables> Found<'_, T> {
     fn data(&mut self, pipeline: &PipelineName) -> Result<(), TablesError> {
         if self
             .newest_file(pipeline)?
-            .is_some_and(|file| file.service.values().any(|service| !service.data.is_empty()))
+            .is_some_and(|file| file.programs().any(|service| !service.data.is_empty()))
         {
             self.all.push(Consequence::DataStays(pipeline.clone()));
         }

@@ -10,7 +10,7 @@ use swell_records::{
     pipeline::{ConsideredRef, Pipeline},
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
-    rollout::deployments_of,
+    rollout::deployments_with_accessories,
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     team::Owned,
 };
@@ -20,7 +20,7 @@ use swell_values::{
 };
 
 use crate::{
-    context::Context,
+    context::{Context, invalid},
     lifecycle::cleanup::{check_cleaned, copy_release},
     ownership, port_leases,
     secret::lifecycle::replace_pipeline,
@@ -80,7 +80,16 @@ pub(super) fn rename<T: Tables>(
         context.tables.put(&ConsideredRef { pipeline: to.clone(), ..considered })?;
     }
     let mut used: Vec<ReleaseId> = pipeline.uses().needed.into_iter().collect();
-    for mut deployment in deployments_of(context.tables, name)? {
+    for mut deployment in deployments_with_accessories(context.tables, name)? {
+        if let Some(accessory) = deployment.pipeline.accessory() {
+            // Its releases are not moved. The place of its data is, so that it never starts empty.
+            let renamed = to.with_accessory(&accessory);
+            let renamed = renamed.map_err(|error| invalid("name", error.to_string()))?;
+            deployment.quarantined.clear();
+            context.keep_safeguards(&deployment.environment, &renamed, &deployment)?;
+            continue;
+        }
+
         for kept in &mut deployment.quarantined {
             used.push(kept.release.clone());
             kept.release = successor.release(&kept.release);
@@ -124,8 +133,8 @@ fn give_up<T: Tables>(
     let targets = context.all_targets();
     hand_over(context.tables, name, successor.as_ref().map(|successor| &successor.name))?;
     take_considered(context.tables, name)?;
-    for deployment in deployments_of(context.tables, name)? {
-        task::lifecycle::forget(context, name, &deployment.environment)?;
+    for deployment in deployments_with_accessories(context.tables, name)? {
+        task::lifecycle::forget(context, &deployment.pipeline, &deployment.environment)?;
         port_leases::free_all(context.tables, &targets, &deployment.id())?;
         context.delete_deployment(&deployment)?;
     }

@@ -26,7 +26,7 @@ pub(crate) fn history_of<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
 ) -> Result<Millis, TablesError> {
-    let pipeline: Option<Pipeline> = tables.get(&key(pipeline.as_str()))?;
+    let pipeline: Option<Pipeline> = tables.get(&key(pipeline.owner().as_str()))?;
     Ok(pipeline.map_or(Retention::default(), |pipeline| pipeline.retention).history)
 }
 

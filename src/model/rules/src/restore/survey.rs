@@ -43,7 +43,12 @@ pub(super) fn target<T: Tables>(
 
     skip(&mut context.cluster.next_rollout, inventory.last_rollout);
     for (id, held) in &inventory.deployments {
-        skip(&mut restore.first_release, held.release.number);
+        if id.pipeline.is_accessory() {
+            // Its releases have the numbers of their rollouts.
+            skip(&mut context.cluster.next_rollout, held.release.number);
+        } else {
+            skip(&mut restore.first_release, held.release.number);
+        }
         // The state must learn where data is, so a person has to undeploy that once more.
         let has_data = held.services.values().any(|service| service.has_data);
         if has_data || !restore.undeployed.contains(id) {
@@ -176,7 +181,7 @@ fn discover<T: Tables>(
     }
 
     // Reports on a removed pipeline are dropped, but this name was used again after the backup.
-    let name = key(id.pipeline.as_str());
+    let name = key(id.pipeline.owner().as_str());
     let first_release = Restore::unused_release(context.tables, 0)?;
     let removed: Option<ReleaseNumbers> = context.tables.get(&name)?;
     if removed.is_some_and(|removed| removed.next_release <= first_release) {

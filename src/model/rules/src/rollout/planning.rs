@@ -289,7 +289,8 @@ fn check_goes_back(
     let policy = &environment.policy;
     let is_open = !policy.protection.is_set()
         && policy.freeze_windows.is_empty()
-        && environment.frozen.is_none();
+        && environment.frozen.is_none()
+        && !release.id.pipeline.is_accessory();
     let environment = Subject::Environment(environment.name.clone());
     let id = release.id.clone();
     if *stable == id && deployment.rollout.is_none() {

@@ -14,6 +14,10 @@ pub(crate) fn lacks_gateway<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
 ) -> Result<bool, TablesError> {
+    if deployment.pipeline.is_accessory() {
+        return Ok(false);
+    }
+
     let recorded = deployment.detached.as_ref().and_then(|detached| detached.stable.as_ref());
     let Some(stable) = deployment.stable.as_ref().or(recorded) else { return Ok(false) };
     let gateways: Vec<RegisteredGateway> = tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;

@@ -76,7 +76,7 @@ fn routes_of<T: ReadTables>(
                 .map(|(name, _)| name.clone()),
         );
     }
-    if names.is_empty() {
+    if names.is_empty() || deployment.pipeline.is_accessory() {
         return Ok(Vec::new());
     }
 

@@ -9,7 +9,7 @@ use swell_records::{
     fleet::{is_member, target_of},
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
-    rollout::{Deployment, RolloutHead, deployment_key, deployments_of},
+    rollout::{Deployment, RolloutHead, deployment_key, deployments_with_accessories},
     secret::{
         Content, Purpose, ReleaseSecrets, SealedValue, Secret, SecretRejection, Version, Withheld,
         scope::Consumer,
@@ -177,7 +177,7 @@ pub(super) fn proven_ref<'b, T: ReadTables>(
 /// which is the case if it is used as the value of a variable.
 pub(super) fn named_by(release: &Release) -> BTreeMap<&str, bool> {
     let mut named = BTreeMap::<&str, bool>::new();
-    let of_tasks = release.file.task.values().flat_map(|task| task.secrets.values());
+    let of_tasks = release.file.own_tasks().flat_map(|(_, task)| task.secrets.values());
     for used in
         release.file.service.values().flat_map(|service| service.secrets.values()).chain(of_tasks)
     {
@@ -353,7 +353,9 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
     {
         let name = secret.id.name.as_str();
         let candidates = Candidates::load(tables, Some(pipeline), name)?;
-        for deployment in deployments_of(tables, pipeline)?.iter().map(Deployment::as_recorded) {
+        for deployment in
+            deployments_with_accessories(tables, pipeline)?.iter().map(Deployment::as_recorded)
+        {
             let environment = &deployment.environment;
             let current = candidates.current(Some(environment));
             let mut coming = BTreeSet::new();

@@ -37,7 +37,7 @@ impl Candidates {
     ) -> Result<Self, TablesError> {
         let mut shared: Option<Secret> = tables.get(&Secret::key_in(None, name))?;
         let mut own: Option<Secret> = None;
-        if let Some(pipeline) = pipeline {
+        if let Some(pipeline) = &pipeline.map(PipelineName::owner) {
             own = tables.get(&Secret::key_in(Some(pipeline), name))?;
             // Values that are not shared with this pipeline must not hide its own.
             if let Some(shared) = &mut shared

@@ -17,7 +17,7 @@ use swell_records::{
 use swell_values::{
     check::{Check, is_enforced},
     digest::Digest,
-    ids::{EnvironmentName, PipelineName, TaskId},
+    ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName, TaskId},
     subject::Subject,
     text::{TEXT_BYTES_MAX, cut},
     units::{Millis, Timestamp},
@@ -61,6 +61,8 @@ pub(crate) fn apply<T: Tables>(
         } => {
             context.environment(environment)?;
 
+            let id = DeploymentId::new(pipeline, environment);
+            let pipeline = &runner_of(context, &id, service.as_ref(), task.as_ref())?;
             let release = stable_release(context, environment, pipeline)?;
             let (name, mut settings) = requested_task(&release, task.as_ref(), command)?;
             settings.service = service.clone().or(settings.service);
@@ -145,6 +147,20 @@ fn of_agent<T: Tables>(
         assigned.map(|(index, _)| context.tables.get(&key(index))).transpose()?.flatten();
     let is_own = target.is_some_and(|target| target.info.name.as_str() == context.principal.name);
     if is_own { Ok(run) } else { Err(TaskRejection::NotOpen(id, attempt).into()) }
+}
+
+/// The accessory of `id` that has the requested service or task, or else the pipeline itself.
+fn runner_of<T: Tables>(
+    context: &Context<'_, T>,
+    id: &DeploymentId,
+    service: Option<&ServiceName>,
+    task: Option<&String>,
+) -> Result<PipelineName, RuleError> {
+    let file = stable_release(context, &id.environment, &id.pipeline)?.file;
+    let of_task = task.and_then(|name| file.accessory_of_task(file.task.get(name)?));
+    let name = of_task.or(service).filter(|name| file.accessory.contains_key(*name));
+    let accessory = name.and_then(|name| id.pipeline.with_accessory(name).ok());
+    Ok(accessory.unwrap_or_else(|| id.pipeline.clone()))
 }
 
 fn stable_release<T: Tables>(

@@ -229,7 +229,7 @@ pub(crate) fn adopt_schedules<T: Tables>(
 ) -> Result<(), RuleError> {
     let mut history = TaskHistory::load(context.tables, &release.id.pipeline, environment)?;
     let before = std::mem::take(&mut history.schedules);
-    for (name, task) in &release.file.task {
+    for (name, task) in release.file.own_tasks() {
         let Some(cron) = task.cron.clone() else { continue };
         let time_zone = task.time_zone.clone().unwrap_or_else(|| "UTC".to_owned());
         let same =

@@ -11,7 +11,7 @@ use swell_records::{
     pipeline::{Address, Pipeline, Source},
     rejection::{Rejection, RuleError},
     repository::Repository,
-    rollout::deployments_of,
+    rollout::deployments_with_accessories,
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     team::{
         Allowance, Grant, Grantee, Owned, Ownership, Scope, ServiceAccount, Team, TeamAction,
@@ -254,7 +254,7 @@ fn transfer<T: Tables>(
 
         let Owned::Pipeline(pipeline) = &owned else { continue };
         ownership::follow_pipeline(context, pipeline, None)?;
-        for deployment in deployments_of(context.tables, pipeline)? {
+        for deployment in deployments_with_accessories(context.tables, pipeline)? {
             if deployment.is_in_use() {
                 ownership::check_environment(context.tables, pipeline, &deployment.environment)?;
             }

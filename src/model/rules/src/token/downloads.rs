@@ -123,7 +123,7 @@ fn needs<T: ReadTables>(
     for id in &releases {
         if tables
             .get::<Release>(&release_key(id))?
-            .is_some_and(|release| release.artifacts().contains(&artifact.digest))
+            .is_some_and(|release| release.delivered().contains(&artifact.digest))
         {
             return Ok(true);
         }

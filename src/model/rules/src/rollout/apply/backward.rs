@@ -72,7 +72,7 @@ pub(crate) fn abort<T: Tables>(
     let subject = stop(context, id, why.clone())?;
 
     let RolloutHead { environment, pipeline, .. } = context.rollout_head(id)?;
-    if context.deployment(&environment, &pipeline)?.hold.is_none() {
+    if !pipeline.is_accessory() && context.deployment(&environment, &pipeline)?.hold.is_none() {
         let why = why.unwrap_or_else(|| format!("{id} was aborted"));
         request_hold(context, &environment, &pipeline, Some(&why))?;
     }
@@ -166,10 +166,12 @@ fn turn_back<T: Tables>(
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     traffic::withdraw(context, &mut deployment, rollout);
     // A release that was deployed here before is not to blame. That applies to the release of a
-    // rollback, and to the stable release when it is deployed again.
+    // rollback, and to the stable release when it is deployed again. An accessory needs no
+    // quarantine, because nothing changes a running one automatically.
     if rollout.purpose == Purpose::Deploy
         && rollout.stable.as_ref() != Some(&rollout.release)
         && rollout.has_tried_release()
+        && !rollout.pipeline.is_accessory()
         && !is_excused
     {
         quarantine(context, &mut deployment, &rollout.release, rollout.id, reason.clone())?;

@@ -84,6 +84,12 @@ pub(crate) fn create<T: Tables>(
     )?;
 
     clearance.authors = clearance.authors.and(&request.by);
+    if let StartReason::NeededBy(deploy) = request.reason {
+        // The approvers of that deploy have seen the accessory in its file.
+        clearance = *context.rollout_head(deploy)?.clearance;
+        clearance.rotated_secrets.clear();
+    }
+
     if request.purpose == Purpose::Rollback
         && let Some(same) = running_rollback(context.tables, &deployment)?
             .filter(|rollback| rollback.release == *request.release)
@@ -186,7 +192,8 @@ fn enqueue<T: Tables>(
         Purpose::Rollback => {
             deployment.rollback = Some(rollout.id);
             // As after any automatic rollback, the next push may bring the fix.
-            if !matches!(rollout.start_reason, StartReason::Watch { .. }) {
+            let is_automatic = matches!(rollout.start_reason, StartReason::Watch { .. });
+            if !is_automatic && !rollout.pipeline.is_accessory() {
                 hold::set(context, &mut deployment, rollout.start_reason.why());
             }
             traffic::roll_back(context, &mut deployment, &rollout)?;

@@ -187,6 +187,7 @@ impl EventReason for BlockReason {
             }
             BlockReason::Promotion(_) => event.data(DataKey::Reason, "promotion"),
             BlockReason::Approval { .. } => event.data(DataKey::Reason, "approval"),
+            BlockReason::Accessory { .. } => event.data(DataKey::Reason, "accessory"),
             BlockReason::Restart => event.data(DataKey::Reason, "restart"),
             BlockReason::Recheck { rollout, .. } => {
                 event.data(DataKey::Reason, "recheck").data(DataKey::Rollout, rollout)

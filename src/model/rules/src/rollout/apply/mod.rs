@@ -1,6 +1,7 @@
 //! Applies commands on rollouts. `forward` and `backward` reject every step that would break an
 //! invariant, regardless of who proposed it.
 
+mod accessories;
 mod backward;
 mod bakes;
 mod catch_up;
@@ -81,6 +82,10 @@ pub(crate) fn apply<T: Tables>(
                 given(why.as_ref()),
                 *options,
             )
+        }
+        RolloutAction::ApplyAccessory(wanted) => accessories::apply(context, wanted),
+        RolloutAction::StartAccessories { rollout } => {
+            accessories::start_missing(context, *rollout)
         }
         RolloutAction::Start { rollout, plan, basis, secret, recent } => {
             start::start(context, *rollout, plan, basis, *secret, *recent)

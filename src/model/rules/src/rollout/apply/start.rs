@@ -29,6 +29,7 @@ use super::{
     traffic,
 };
 use crate::{
+    accessory::readiness::{self, Readiness},
     context::{Context, invalid},
     detachment,
     placement::{self, rollouts::misses_services},
@@ -64,6 +65,9 @@ pub(super) fn start<T: Tables>(
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     let place = Subject::Environment(rollout.environment.clone());
     check_unblocked(&rollout, blocked(&environment, Some(&deployment), &rollout, context.at))?;
+    if readiness::of(context.tables, &rollout)? != Readiness::Ready {
+        return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
+    }
 
     let members = members(context.tables, &environment.name)?;
     if !is_plan_current(basis, context.tables, plan, &environment, &members, &deployment)? {
@@ -177,6 +181,7 @@ fn check_unblocked(rollout: &Rollout, reason: Option<BlockReason>) -> Result<(),
         Some(
             BlockReason::Restart
             | BlockReason::Recheck { .. }
+            | BlockReason::Accessory { .. }
             | BlockReason::Window { .. }
             | BlockReason::Promotion(_)
             | BlockReason::Approval { .. },
@@ -217,7 +222,7 @@ pub(super) fn reject<T: Tables>(
     cancel(context, rollout, rejection.clone())
 }
 
-fn cancel<T: Tables>(
+pub(super) fn cancel<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: Rollout,
     rejection: Rejection,

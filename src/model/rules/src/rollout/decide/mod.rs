@@ -27,6 +27,7 @@ use swell_values::{
 };
 
 use super::planning::{blocked, planned};
+use crate::accessory::readiness::{self, Readiness};
 use crate::policy::{promotion_left, time_for};
 
 pub use self::{
@@ -134,12 +135,10 @@ pub fn next<T: ReadTables>(
     }
 
     match rollout.state {
-        RolloutState::Blocked => Ok(match &seen.blocked {
-            Some(blocked) => Next::wait(WaitReason::Blocked(blocked.clone())),
-            // Planning takes a while for a large fleet, so the leader's actor does it separately
-            // with [`start_or_reject`].
-            None => Next::wait(WaitReason::Blocked(BlockReason::Planning)),
-        }),
+        RolloutState::Blocked => match &seen.blocked {
+            Some(blocked) => Ok(Next::wait(WaitReason::Blocked(blocked.clone()))),
+            None => before_start(tables, rollout),
+        },
         state if state.is_end() => Ok(Next { action: None, waits_for: None }),
         RolloutState::RollingBack => backward::next(tables, rollout, seen),
         _ => match &rollout.paused {
@@ -150,6 +149,22 @@ pub fn next<T: ReadTables>(
             None => going_forward(tables, rollout, seen),
         },
     }
+}
+
+/// The next step of a rollout that waits only for its accessories and its plan.
+fn before_start<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Next, TablesError> {
+    let id = rollout.id;
+    Ok(match readiness::of(tables, rollout) {
+        // Planning takes a while for a large fleet, so the leader's actor does it separately with
+        // [`start_or_reject`].
+        Ok(Readiness::Ready) => Next::wait(WaitReason::Blocked(BlockReason::Planning)),
+        Ok(Readiness::Waiting(reason)) => Next::wait(WaitReason::Blocked(reason)),
+        Ok(Readiness::Missing(_)) => Next::act(RolloutAction::StartAccessories { rollout: id }),
+        Err(RuleError::Rejected(rejection)) => {
+            Next::act(RolloutAction::Reject { rollout: id, rejection: Box::new(rejection) })
+        }
+        Err(RuleError::Tables(error)) => return Err(error),
+    })
 }
 
 /// Whether `rollout` stands still until machines are upgraded. Its time does not run meanwhile, and

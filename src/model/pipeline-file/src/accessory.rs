@@ -1,0 +1,155 @@
+//! The section `[accessory.NAME]`: a service with one instance, which is deployed apart from the
+//! application, by a pipeline file that is derived here.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use swell_values::{
+    ids::{EnvironmentName, ServiceName},
+    units::{Amount, BasisPoints, Millis},
+};
+
+use crate::{
+    Deploy, PipelineFile, Probe, Service, ServiceNetwork, Start, Strategy, Task, read::Value,
+};
+
+/// Reads an accessory. The keys that it cannot have are checked later.
+pub(super) fn read(value: Value<'_>) -> Option<Service> {
+    let section = value.section()?;
+    let has_start = section.get("start").is_some();
+    let stop = section.get("stop").filter(Value::is_table).and_then(|stop| stop.section());
+    let has_drain = stop.is_some_and(|stop| stop.get("drain").is_some());
+    let mut service = Service::read(value, Some(ServiceNetwork::Private))?;
+
+    if !has_start {
+        service.start = Start::InPlace;
+    }
+    if !has_drain {
+        service.stop.drain = Millis(0);
+    }
+    // A migration waits for this probe, and a process runs long before it accepts connections.
+    if matches!(service.health.probe(), Probe::Alive) {
+        service.health.port = service.ports.keys().next().cloned();
+    }
+    Some(service)
+}
+
+impl PipelineFile {
+    /// The file by which the accessory `name` is deployed to `environment`. It has the accessory
+    /// as its only service, and the accessory's tasks. The environment's variables do not apply.
+    pub fn of_accessory(&self, name: &ServiceName, environment: &EnvironmentName) -> Option<Self> {
+        let mut service = self.accessory.get(name)?.clone();
+        service.instances = Some(1);
+
+        let mut task = self.task.clone();
+        task.retain(|_, task| task.service.as_ref() == Some(name));
+
+        let all = Amount::Share(BasisPoints::ALL);
+        let deploy = Deploy {
+            strategy: Strategy::Rolling,
+            waves: vec![all],
+            max_unavailable: all,
+            bake: Millis(0),
+            approval: self.deploy_to(environment).approval,
+            ..Deploy::default()
+        };
+
+        Some(Self {
+            service: [(name.clone(), service)].into(),
+            task,
+            deploy: [(environment.clone(), deploy)].into(),
+            ..Self::default()
+        })
+    }
+
+    /// The accessory that `task` belongs to, if any.
+    pub fn accessory_of_task<'t>(&self, task: &'t Task) -> Option<&'t ServiceName> {
+        task.service.as_ref().filter(|name| self.accessory.contains_key(*name))
+    }
+
+    /// The tasks that belong to no accessory.
+    pub fn own_tasks(&self) -> impl Iterator<Item = (&String, &Task)> {
+        self.task.iter().filter(|(_, task)| self.accessory_of_task(task).is_none())
+    }
+
+    /// The keys in which two files of one accessory differ, such as `image` or `task.dump`.
+    pub fn changed_keys(&self, other: &Self) -> BTreeSet<String> {
+        let mut changed = BTreeSet::new();
+
+        let own = json!(self.service.values().next());
+        let theirs = json!(other.service.values().next());
+        for (key, _) in own.as_object().into_iter().chain(theirs.as_object()).flatten() {
+            if own[key] != theirs[key] {
+                changed.insert(written_key(key).to_owned());
+            }
+        }
+
+        for name in self.task.keys().chain(other.task.keys()) {
+            if self.task.get(name) != other.task.get(name) {
+                changed.insert(format!("task.{name}"));
+            }
+        }
+        changed
+    }
+}
+
+/// The key of the file from which a field of a service comes.
+fn written_key(field: &str) -> &str {
+    match field {
+        "pinned" => "image",
+        "mounts" => "data",
+        _ => field,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"
+        [service.web]
+        command = ["web"]
+        [task.dump]
+        service = "db"
+        command = ["pg_dump"]
+        [accessory.db]
+        image = "postgres:17"
+        ports = { sql = 5432 }
+    "#;
+
+    fn database(text: &str) -> PipelineFile {
+        let file = PipelineFile::parse(text).unwrap();
+        file.of_accessory(&"db".parse().unwrap(), &"live".parse().unwrap()).unwrap()
+    }
+
+    #[test]
+    fn accessory_is_one_probed_instance_that_private_services_reach() {
+        let service = database(FILE).service.into_values().next().unwrap();
+        assert_eq!((service.instances, service.start), (Some(1), Start::InPlace));
+        assert!(matches!(service.health.probe(), Probe::Tcp { .. }));
+        assert_eq!(service.stop.drain, Millis(0));
+        assert!(PipelineFile::parse(FILE).unwrap().programs().all(Service::is_private));
+    }
+
+    #[test]
+    fn only_its_own_section_and_tasks_change_an_accessory() {
+        let changes = |text: String| Vec::from_iter(database(FILE).changed_keys(&database(&text)));
+        assert!(changes(format!("{FILE}[environment.live]\nenv.LOG = 'debug'")).is_empty());
+        assert_eq!(changes(FILE.replace(":17", ":18")), ["image"]);
+        assert_eq!(changes(FILE.replace("pg_dump", "pg_dumpall")), ["task.dump"]);
+    }
+
+    #[test]
+    fn settings_that_an_accessory_cannot_follow_are_refused() {
+        for (more, path) in [
+            ("instances = 2", "accessory.db.instances"),
+            ("start = 'beside'", "accessory.db.start"),
+            ("[service.db]\ncommand = ['db']", "accessory.db"),
+            ("[deploy.live]\nbefore = 'dump'", "deploy.live.before"),
+        ] {
+            let problems = PipelineFile::parse(&format!("{FILE}{more}")).unwrap_err();
+            assert_eq!(problems[0].path, path);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Creates the releases and rollouts of accessories: for a deploy that needs them, or at a person's
+//! request. From there on they are rollouts like any other.
+
+use swell_records::{
+    accessory::{AccessoryRejection, ApplyAccessory},
+    event::{DataKey, EventKind},
+    protection::ProtectionRejection,
+    rejection::{RefusedStep, Rejection, RuleError},
+    release::Release,
+    rollout::{Deployment, Purpose, RolloutHead, RolloutState, StartReason, reason::given},
+    secret::ReleaseSecrets,
+    tables::Tables,
+};
+use swell_values::{
+    ids::{ReleaseId, RolloutId, ServiceName},
+    principal::Principal,
+    subject::Subject,
+    units::Millis,
+};
+
+use super::{
+    create::{Request, create},
+    start::cancel,
+    steps::{illegal, open, save_head},
+};
+use crate::{
+    accessory::{
+        self, Standing,
+        readiness::{self, Readiness},
+        refusals::check_data,
+    },
+    archive::apply::remove_release,
+    context::{Context, invalid},
+    detachment,
+    policy::{check_entry, promotion_left},
+    release::uses,
+    rollout::planning::blocked,
+};
+
+/// Starts the accessories that the deploy `id` lacks, if nothing else blocks that deploy.
+pub(super) fn start_missing<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+) -> Result<Subject, RuleError> {
+    let deploy = open(context, id, RefusedStep::Start)?;
+    if deploy.state != RolloutState::Blocked {
+        return Err(illegal(&deploy, RefusedStep::Start));
+    }
+
+    let environment = context.environment(&deploy.environment)?;
+    let owner = context.deployment(&deploy.environment, &deploy.pipeline)?;
+    if blocked(&environment, Some(&owner), &deploy, context.at).is_some() {
+        return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
+    }
+
+    match start_all(context, &deploy) {
+        Ok(()) => save_head(context, deploy.head),
+        Err(RuleError::Rejected(rejection)) => cancel(context, deploy, rejection),
+        Err(error) => Err(error),
+    }
+}
+
+fn start_all<T: Tables>(
+    context: &mut Context<'_, T>,
+    deploy: &RolloutHead,
+) -> Result<(), RuleError> {
+    let Readiness::Missing(names) = readiness::of(context.tables, deploy)? else { return Ok(()) };
+    let source = context.release(&deploy.release)?;
+
+    for name in names {
+        let accessory = accessory::deployment_of(context.tables, &deploy.deployment_id(), &name)?;
+        check_data(context.tables, &accessory, &name, &source)?;
+        let release = derive(context, &source, &accessory, &name)?;
+        detachment::rules::check_automatic(context.tables, &accessory, &release)?;
+
+        store(context, &source, &release)?;
+        let reason = StartReason::NeededBy(deploy.id);
+        let request = request(&accessory, &release.id, reason, deploy.by.clone());
+        if let Err(error) = roll_out(context, &source, request) {
+            // The command still succeeds, by canceling the deploy, so nothing else undoes this.
+            remove_release(context.tables, &release.id)?;
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// Gives an accessory its definition and the current versions of its secrets.
+pub(super) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    wanted: &ApplyAccessory,
+) -> Result<Subject, RuleError> {
+    let name = &wanted.accessory;
+    let accessory = accessory::deployment_of(context.tables, &wanted.deployment, name)?;
+    let source = source(context, wanted)?;
+    let release = derive(context, &source, &accessory, name)?;
+
+    if let Some(running) = accessory.running_rollout() {
+        let subject = Subject::Pipeline(accessory.pipeline);
+        return Err(Rejection::Held { subject, holder: Subject::Rollout(running) }.into());
+    }
+    let standing = accessory::standing(context.tables, &accessory, &source.file)?;
+    if standing == Standing::Current && !wanted.force {
+        return Err(AccessoryRejection::Unchanged(accessory.id()).into());
+    }
+    if !wanted.consent.allows_empty_data {
+        check_data(context.tables, &accessory, name, &source)?;
+    }
+
+    store(context, &source, &release)?;
+    detachment::rules::admit_deploy(context, &accessory.environment, &release.id, wanted.consent)?;
+
+    let reason = StartReason::Requested(given(wanted.why.as_ref()));
+    let is_forced = wanted.force && reason.why().is_some();
+    let request = request(&accessory, &release.id, reason, context.principal.clone());
+    roll_out(context, &source, Request { is_forced, ..request })
+}
+
+/// The release of the application from which a person wants the definition.
+fn source<T: Tables>(
+    context: &Context<'_, T>,
+    wanted: &ApplyAccessory,
+) -> Result<Release, RuleError> {
+    let owner = context.deployment(&wanted.deployment.environment, &wanted.deployment.pipeline)?;
+    let source = match &wanted.release {
+        Some(id) if id.pipeline == owner.pipeline => Some(context.release(id)?),
+        Some(_) => None,
+        None => accessory::defining_release(context.tables, &owner)?,
+    };
+    let Some(source) = source else {
+        return Err(invalid("release", format!("name one of {} with --release", owner.pipeline)));
+    };
+
+    // An accessory's release exists in one environment, so its source needs the promotion.
+    let environment = context.environment(&owner.environment)?;
+    if let Some(promotion) = &environment.policy.protection.promotion {
+        let clearance = check_entry(context.tables, &environment, &source, Purpose::Deploy, true)?;
+        if clearance.promotion.is_none()
+            && promotion_left(context.tables, &environment, &source, context.steady)?
+                != Some(Millis(0))
+        {
+            let from = promotion.from.clone();
+            let environment = owner.environment;
+            let release = source.id;
+            return Err(ProtectionRejection::NotPromoted { environment, release, from }.into());
+        }
+    }
+    Ok(source)
+}
+
+/// The release of an accessory, with the files and the origin of `source`. It has the number of the
+/// rollout that is created next, which no removal or restore ever uses again.
+fn derive<T: Tables>(
+    context: &Context<'_, T>,
+    source: &Release,
+    accessory: &Deployment,
+    name: &ServiceName,
+) -> Result<Release, RuleError> {
+    let Some(file) = source.file.of_accessory(name, &accessory.environment) else {
+        let release = source.id.clone();
+        return Err(AccessoryRejection::Undefined { release, name: name.clone() }.into());
+    };
+
+    let number = context.cluster.next_rollout;
+    let id = ReleaseId { pipeline: accessory.pipeline.clone(), number };
+    Ok(Release { id, file, created_at: context.at, ..source.clone() })
+}
+
+fn store<T: Tables>(
+    context: &mut Context<'_, T>,
+    source: &Release,
+    release: &Release,
+) -> Result<(), RuleError> {
+    let git_ref = ReleaseSecrets::load(context.tables, &source.id)?.git_ref;
+    let secrets = ReleaseSecrets { release: release.id.clone(), git_ref, pins: Default::default() };
+    context.tables.put(&secrets)?;
+    context.tables.put(release)?;
+    Ok(uses::add_release(context.tables, release)?)
+}
+
+fn request<'a>(
+    accessory: &'a Deployment,
+    release: &'a ReleaseId,
+    reason: StartReason,
+    by: Principal,
+) -> Request<'a> {
+    Request {
+        environment: &accessory.environment,
+        release,
+        purpose: Purpose::Deploy,
+        reason,
+        if_plan: None,
+        is_forced: false,
+        by,
+        kept_secrets: Default::default(),
+    }
+}
+
+fn roll_out<T: Tables>(
+    context: &mut Context<'_, T>,
+    source: &Release,
+    request: Request<'_>,
+) -> Result<Subject, RuleError> {
+    let release = Subject::Release(request.release.clone());
+    let rollout = create(context, request)?;
+
+    let event = context.event(release, EventKind::ReleaseCreated);
+    event.data(DataKey::Release, &source.id).data(DataKey::Artifact, source.artifact);
+    Ok(rollout)
+}
