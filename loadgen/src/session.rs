@@ -103,6 +103,7 @@ pub async fn run(
             ServerToAgent::ReadLogs(_)
             | ServerToAgent::ReadProcesses(_)
             | ServerToAgent::InventoryWanted
+            | ServerToAgent::Addresses(_)
             | ServerToAgent::Distribution(_)
             | ServerToAgent::Tasks(_) => {}
             ServerToAgent::Routed { sequence } => target.routed(sequence),

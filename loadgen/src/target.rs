@@ -152,6 +152,7 @@ impl SimulatedTarget {
             assigned_by: self.assigned_by.clone(),
             reports_hash,
             reports_sequence: self.last_sequence,
+            targets_hash: None,
         }
     }
 

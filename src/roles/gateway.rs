@@ -1,11 +1,21 @@
 //! `swell gateway`: the proxy, connected to the servers.
 
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    time::Duration,
+};
+
 use anyhow::{Context as _, Result};
 use listenfd::ListenFd;
 use swell_gateway::{Gateway, GatewayConfig, GatewayError};
+use swell_session::Servers;
+use tokio::{net::lookup_host, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{machine::Machine, open_files_max};
+
+/// How long a starting gateway waits for the address of one server.
+const RESOLVED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Runs a gateway until `stop`.
 pub async fn run(
@@ -36,6 +46,12 @@ pub async fn run(
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else {
         return Ok(());
     };
+    config.internal = match config.internal {
+        Some(first) if first.ip().is_unspecified() => {
+            own_address(&servers).await.map(|own| SocketAddr::new(own, first.port()))
+        }
+        configured => configured,
+    };
     let gateway = Gateway::bind(GatewayConfig {
         servers: Some(servers),
         inherited: inherited_sockets()?.into(),
@@ -48,6 +64,31 @@ pub async fn run(
     }
     gateway.run(stop).await;
     Ok(())
+}
+
+/// The IPv4 address from which this machine reaches the servers, if possible not on loopback.
+async fn own_address(servers: &Servers) -> Option<IpAddr> {
+    let mut loopback = None;
+    for url in servers.urls() {
+        match source_address(&url).await {
+            Some(own) if !own.is_loopback() => return Some(own),
+            own => loopback = loopback.or(own),
+        }
+    }
+
+    if loopback.is_none() {
+        tracing::warn!("found no address for calls between services; set `internal`");
+    }
+    loopback
+}
+
+/// Asks the kernel for its route to the server at `url`. No packet is sent to that server.
+async fn source_address(url: &str) -> Option<IpAddr> {
+    let (_, server) = url.split_once("://")?;
+    let mut resolved = timeout(RESOLVED_WITHIN, lookup_host(server)).await.ok()?.ok()?;
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect(resolved.find(SocketAddr::is_ipv4)?).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 /// The sockets that a service manager keeps open across restarts, as sd_listen_fds(3) describes.

@@ -278,6 +278,9 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
         args.certs.into_iter().map(|(chain, key)| (chain.into(), key.into())).collect();
     config.redirects = !args.no_redirect;
     config.public_https_port = args.public_https_port;
+    if !args.no_internal {
+        config.internal = args.internal.or(Some(([0, 0, 0, 0], 30_000).into()));
+    }
     config.access_log = args.access_log;
     config.data_dir = Some(data.clone());
     if let Some(service) = args.service {

@@ -10,6 +10,7 @@ mod backups;
 mod bucket;
 mod build_limits;
 mod caches;
+mod calls;
 mod canary;
 mod causes;
 mod changes;

@@ -115,6 +115,21 @@ const TEST_NEEDS: &[Need] = &[
         sign: Sign::File(&["/usr/share/doc"], "busybox-static"),
     },
     Need { package: "pebble", why: "the ACME authority of tests", sign: Sign::Program("pebble") },
+    Need {
+        package: "redis-tools",
+        why: "tests run it, and make an image of it",
+        sign: Sign::File(&["/usr/bin"], "redis-check-rdb"),
+    },
+    Need {
+        package: "postgresql",
+        why: "tests run it, and make an image of it",
+        sign: Sign::File(&["/usr/lib/postgresql/*"], "bin"),
+    },
+    Need {
+        package: "nginx",
+        why: "tests run it, and make an image of it",
+        sign: Sign::File(&["/usr/sbin"], "nginx"),
+    },
     Need { package: "umoci", why: "makes images that tests deploy", sign: Sign::Program("umoci") },
     Need { package: "systemd", why: "checks the units", sign: Sign::Program("systemd-analyze") },
     Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
@@ -171,24 +186,9 @@ const FULL_TEST_NEEDS: &[Need] = &[
         sign: Sign::Program("dpkg-source"),
     },
     Need {
-        package: "redis-tools",
-        why: "a service that tests deploy",
-        sign: Sign::File(&["/usr/bin"], "redis-check-rdb"),
-    },
-    Need {
         package: "golang-go",
         why: "builds a project that tests deploy",
         sign: Sign::File(&["/usr/bin"], "go"),
-    },
-    Need {
-        package: "postgresql",
-        why: "a database that a test's build starts",
-        sign: Sign::File(&["/usr/lib/postgresql/*"], "bin"),
-    },
-    Need {
-        package: "nginx",
-        why: "a cache in front of the gateway in tests",
-        sign: Sign::File(&["/usr/sbin"], "nginx"),
     },
     Need {
         package: "lighttpd",

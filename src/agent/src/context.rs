@@ -9,7 +9,10 @@ use crate::{
     delivery::{deliver::Origin, flags::Flags},
     isolation::exclusive::Exclusive,
     processes::{console::Consoles, launch::HostInfo, monitor::Monitor, ports_in_use::PortsInUse},
-    state::{data_folder::Identity, layers::Layers, layout::Layout, reports::Reports},
+    state::{
+        address_book::Addresses, data_folder::Identity, layers::Layers, layout::Layout,
+        reports::Reports,
+    },
 };
 use swell_distribution::Distributor;
 use swell_sandbox::runtime::ShimRuntime;
@@ -32,6 +35,7 @@ pub(crate) struct Context {
     pub ports: PortsInUse,
     pub exclusive: Exclusive,
     pub flags: Arc<Flags>,
+    pub addresses: Addresses,
     /// The task runs that the current session lists for this target.
     pub assigned_tasks: watch::Sender<Vec<AssignedTask>>,
     pub consoles: Consoles,

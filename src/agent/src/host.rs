@@ -36,6 +36,7 @@ use crate::{
         drain,
     },
     state::{
+        address_book::Addresses,
         data_folder::{self, DataFolder},
         layers::Layers,
         layout::Layout,
@@ -102,6 +103,7 @@ impl Agent {
                 flags: flags.address(),
             },
             flags: Arc::new(flags),
+            addresses: Addresses::open(&folder.path),
             assigned_tasks: watch::Sender::default(),
             consoles: Default::default(),
             monitor: Arc::default(),
@@ -145,6 +147,7 @@ impl Agent {
                 local_status::serve(&context),
                 Arc::clone(&context.monitor).run(),
                 ofrep::serve(listener, Arc::clone(&context.flags)),
+                context.addresses.keep_saved(),
                 context.flags.keep_saved()
             )
         }));

@@ -29,6 +29,7 @@
 //! | `desired` | the last desired state, with its state version |
 //! | `bound-data` | the data directories that each deployment has had |
 //! | `heirs` | the deployments whose `NAME` is only `PIPELINE`, because version 0.1.0 ran them |
+//! | `addresses` | the names that private instances use, and the addresses of other machines |
 //! | `flags` | the feature flags, and the port and the key with which services read them |
 //! | `tasks/ID-ATTEMPT` | the release and the shim of a task, until the servers have its result |
 //! | `ballast` | 1 MiB that is removed for a rollback on a full disk, and recreated before the next step once there is space |

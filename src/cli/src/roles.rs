@@ -363,6 +363,13 @@ pub struct GatewayArgs {
     /// print
     #[arg(long, value_name = "PORT")]
     pub public_https_port: Option<u16>,
+    /// Address and first of 2700 ports at which services call each other; 0.0.0.0 means the address
+    /// that leads to the servers [default: 0.0.0.0:30000]
+    #[arg(long, value_name = "ADDR")]
+    pub internal: Option<SocketAddr>,
+    /// Carry no calls between services
+    #[arg(long)]
+    pub no_internal: bool,
     /// File to log each request to, as a line of JSON; - for standard output
     #[arg(long, value_name = "FILE")]
     pub access_log: Option<PathBuf>,

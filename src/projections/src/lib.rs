@@ -10,11 +10,13 @@
 //!   has
 //! - `open_rollouts`: the rollouts that have not ended, with their inputs
 //! - `flags`, `tasks`: the feature flags and the open task runs that each target is sent
+//! - `addresses`, `target_addresses`: the names that each target is sent, and where all targets are
 //! - `targets`: targets by name and by address
 //! - `build_queue`: queued builds, and the running attempts of runners and pipelines
 //! - `moved_refs`: the refs of hosted repositories that moved recently
 //! - `event_tail`: the newest events, for streams
 
+pub mod addresses;
 pub mod assignments;
 pub mod build_queue;
 pub mod distribution;
@@ -25,6 +27,7 @@ pub mod observations;
 pub mod open_rollouts;
 pub mod presence;
 pub mod routes;
+mod target_addresses;
 pub mod targets;
 pub mod tasks;
 

@@ -1,5 +1,6 @@
 //! Builds the views of domains, and of the addresses of a deployment.
 
+use crate::calls::calls_view;
 use swell_api::{
     access::certificate::CertificateView,
     traffic::domain::{AddressesView, DomainView, ServiceAddresses},
@@ -64,6 +65,11 @@ fn problem<T: ReadTables>(
     }
 
     let Some(service) = target.service() else { return Ok(None) };
+    if calls_view(tables, service)?.is_some_and(|calls| calls.internal) {
+        return Ok(Some(format!(
+            "{service} is internal, so users get 404; set `proxy.internal = false`"
+        )));
+    }
     let deployed = routed_services(tables, &service.deployment())?;
     let names: Vec<&str> = deployed.iter().map(|one| one.name.as_str()).collect();
     if names.contains(&service.service.as_str()) {
@@ -90,9 +96,15 @@ pub fn addresses_view<T: ReadTables>(
         let DeploymentId { pipeline, environment } = deployment.clone();
         let service = ServiceKey { pipeline, environment, service: routed.name };
         let has_domain = domains.iter().any(|one| one.site.target.service() == Some(&service));
-        if routed.speaks_http || has_domain {
-            let urls = frontends.urls_of(tables, &service, &domains)?;
-            services.push(ServiceAddresses { service: service.service.to_string(), urls });
+        let calls = calls_view(tables, &service)?;
+        if routed.speaks_http || has_domain || calls.is_some() {
+            let is_internal = calls.as_ref().is_some_and(|calls| calls.internal);
+            let urls = if is_internal {
+                Vec::new()
+            } else {
+                frontends.urls_of(tables, &service, &domains)?
+            };
+            services.push(ServiceAddresses { service: service.service.to_string(), urls, calls });
         }
     }
 

@@ -3,6 +3,7 @@
 
 pub mod build;
 pub mod build_reason;
+mod calls;
 pub mod condition;
 pub mod detachment;
 pub mod distribution;

@@ -8,14 +8,18 @@
 </script>
 
 <ul class="rows">
-  {#each services as { service, urls } (service)}
+  {#each services as { service, urls, calls } (service)}
     <li class="row wrap">
       <strong>{service}</strong>
       {#each urls as url}
         {#if opens(url)}<a class="link" href={url} target="_blank" rel="noreferrer">{url}</a>{:else}<span>{url}</span>{/if}
       {:else}
-        <span class="muted">No gateway serves a domain of this service.</span>
+        <span class="muted">{calls?.internal ? "Internal" : "No gateway serves a domain of this service."}</span>
       {/each}
+      {#if calls}
+        <span><code>{calls.url}</code> <span class="muted">for {["this pipeline", ...calls.callers].join(", ")}</span></span>
+        {#each calls.problems as problem}<span class="problem">{problem}</span>{/each}
+      {/if}
     </li>
   {/each}
 </ul>
@@ -24,5 +28,8 @@
   li {
     column-gap: 16px;
     overflow-wrap: anywhere;
+  }
+  .problem {
+    flex-basis: 100%;
   }
 </style>

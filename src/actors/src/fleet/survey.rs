@@ -152,6 +152,7 @@ async fn record_sites(
             generation: hello.state_version.cluster,
             index: hello.state_version.index,
             sites: Sites {
+                internal: Default::default(),
                 domains: domains.by_ref().take(KEPT_SITES_MAX).collect(),
                 maintenance: maintenance.by_ref().take(KEPT_SITES_MAX).collect(),
             },

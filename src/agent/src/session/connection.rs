@@ -174,6 +174,7 @@ fn hello(context: &Context, following: Option<&Following>) -> AgentHello {
         assigned_by: desired.map(|desired| desired.assigned_by.clone()).unwrap_or_default(),
         reports_hash: context.reports.hello(),
         reports_sequence: context.reports.next_sequence(),
+        targets_hash: Some(context.addresses.targets_hash()),
     }
 }
 
@@ -229,6 +230,7 @@ async fn handle_message(
         ServerToAgent::Flags { state_version, values } => {
             context.flags.update(state_version, values)
         }
+        ServerToAgent::Addresses(update) => context.addresses.update(*update),
         ServerToAgent::ReadLogs(request) => logs.queue(*request),
         ServerToAgent::Acknowledged { sequence } => context.reports.acknowledged(sequence),
         ServerToAgent::Routed { sequence } => context.reports.routed(sequence),

@@ -2,6 +2,7 @@
 //! starts no process and opens no connection.
 //!
 //! - `data_folder`: the data directory's lock, the agent's identity, and the last desired state
+//! - `address_book`: the names of accessories and services, and the addresses of other machines
 //! - `layout`: the paths of each deployment
 //! - `journal`: the durable state of one deployment
 //! - `attempt_key`: identifies a task attempt, and names its directory
@@ -9,6 +10,7 @@
 //! - `ballast`: reserved space that is freed when the disk is full
 //! - `reports`: the newest report on each deployment, and its confirmations
 
+pub(crate) mod address_book;
 pub(crate) mod attempt_key;
 pub(crate) mod ballast;
 pub(crate) mod data_folder;

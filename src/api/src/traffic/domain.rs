@@ -96,6 +96,23 @@ pub struct ServiceAddresses {
     pub service: String,
     /// Up to five addresses, the best first. That of a wildcard has a `*`.
     pub urls: Vec<String>,
+    /// Set if other services can call this one by name.
+    pub calls: Option<CallsView>,
+}
+
+/// How other services call a service.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct CallsView {
+    /// The address that works in the private networks of its own pipeline and of its callers.
+    pub url: String,
+    /// Whether gateways hide the service from the public.
+    pub internal: bool,
+    /// The other pipelines that may call it.
+    pub callers: Vec<String>,
+    /// The addresses and ports of the gateways that carry the calls.
+    pub gateways: Vec<String>,
+    /// Why some calls cannot work, each with its remedy.
+    pub problems: Vec<String>,
 }
 
 /// The page that users get in place of a deployment.

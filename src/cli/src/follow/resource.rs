@@ -5,7 +5,9 @@ use crate::{
     failure::{Exit, Failure, Result},
     human, traffic,
 };
-use swell_api::{build::BuildView, open::Open, rollout::RolloutView};
+use swell_api::{
+    build::BuildView, open::Open, rollout::RolloutView, traffic::domain::ServiceAddresses,
+};
 use swell_client::{Answer, Client, api};
 use swell_records::{
     build::BuildState,
@@ -233,6 +235,20 @@ impl FollowedResource {
     }
 }
 
+/// Says where a service is called, if its pipeline file asks for calls.
+fn call_lines(addresses: &ServiceAddresses) -> Vec<String> {
+    let ServiceAddresses { service, calls: Some(calls), .. } = addresses else { return Vec::new() };
+    let callers = match calls.callers.as_slice() {
+        [] if calls.internal => "its own pipeline".to_owned(),
+        [] => return Vec::new(),
+        callers => callers.join(", "),
+    };
+
+    let mut lines = vec![format!("{service} is at {} for {callers}", calls.url)];
+    lines.extend(calls.problems.iter().map(|problem| format!("{service}: {problem}")));
+    lines
+}
+
 /// Says where users reach each service of a deployed rollout.
 fn address_lines(rollout: &RolloutView) -> Vec<String> {
     let RolloutView { pipeline, environment, addresses, .. } = rollout;
@@ -242,12 +258,15 @@ fn address_lines(rollout: &RolloutView) -> Vec<String> {
     for one in &addresses.services {
         lines.extend(one.urls.first().map(|url| format!("{} is at {url}", one.service)));
     }
+    let mut services = addresses.services.iter();
+    let public = services.find(|one| one.calls.as_ref().is_none_or(|calls| !calls.internal));
     if lines.is_empty()
-        && let Some(first) = addresses.services.first()
+        && let Some(first) = public
     {
         let command = format!("swell domain add DOMAIN {pipeline}/{environment}/{}", first.service);
         lines.push(format!("no gateway serves a domain of {pipeline}; add one with `{command}`"));
     }
+    lines.extend(addresses.services.iter().flat_map(call_lines));
     if addresses.maintenance.is_some() {
         let command = format!("swell maintenance off {pipeline} -e {environment}");
         lines.insert(0, format!("users get the maintenance page until you run `{command}`"));

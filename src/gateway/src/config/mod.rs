@@ -12,7 +12,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use swell_records::domain::Hosts;
+use swell_records::domain::{Hosts, INTERNAL_PORTS, internal_address};
 use swell_session::Servers;
 use swell_values::{
     service::{ServedServices, ServiceKey},
@@ -72,6 +72,9 @@ pub struct GatewayConfig {
     /// The port at which a load balancer serves this gateway over HTTPS, for printed addresses.
     #[serde(skip)]
     pub public_https_port: Option<u16>,
+    /// The first address of the range in which services call each other, or `None` for no calls.
+    #[serde(skip)]
+    pub internal: Option<SocketAddr>,
     /// File of the access log, or `-` for standard output.
     #[serde(skip)]
     pub access_log: Option<PathBuf>,
@@ -105,6 +108,7 @@ impl Default for GatewayConfig {
             data_dir: None,
             redirects: true,
             public_https_port: None,
+            internal: None,
             access_log: None,
             inherited: Arc::default(),
             limits: Limits::default(),
@@ -161,8 +165,20 @@ impl GatewayConfig {
                  add --https 0.0.0.0:443 (`https` in the file)"
                 .into());
         }
+        self.check_internal()?;
         self.check_trust()?;
         self.limits.check()
+    }
+
+    fn check_internal(&self) -> Result<(), String> {
+        let Some(first) = self.internal else { return Ok(()) };
+        if first.port() < 1024 || internal_address(first, INTERNAL_PORTS - 1).is_none() {
+            return Err(format!(
+                "`internal` begins a range of {INTERNAL_PORTS} ports, which must lie between 1024 \
+                 and 65535; choose another port"
+            ));
+        }
+        Ok(())
     }
 
     fn check_trust(&self) -> Result<(), String> {

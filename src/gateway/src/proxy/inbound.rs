@@ -19,6 +19,8 @@ pub struct Inbound {
     pub is_uploading: Arc<AtomicBool>,
     /// The service that gets every request, or `None` to route by host.
     pub pinned: Option<Arc<ServiceKey>>,
+    /// Whether it came from a target, through an internal port.
+    pub is_internal: bool,
     meters: Arc<Meters>,
     _permit: OwnedSemaphorePermit,
 }
@@ -34,7 +36,15 @@ impl Inbound {
         permit: OwnedSemaphorePermit,
     ) -> Self {
         meters.connections.fetch_add(1, Relaxed);
-        Self { peer, slot, is_uploading: Arc::default(), pinned, meters, _permit: permit }
+        Self {
+            peer,
+            slot,
+            is_uploading: Arc::default(),
+            pinned,
+            is_internal: false,
+            meters,
+            _permit: permit,
+        }
     }
 }
 

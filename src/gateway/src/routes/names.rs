@@ -30,7 +30,7 @@ pub struct Names {
     pub settings: Arc<Hosts>,
     own: Arc<Index>,
     cluster: Arc<Index>,
-    sites: Arc<Sites>,
+    pub sites: Arc<Sites>,
     /// The environments that the settings or any routes have named.
     environments: Arc<BTreeSet<String>>,
 }

@@ -348,7 +348,12 @@ impl TableHandle {
             if !service.is_replaced() {
                 return instance;
             }
-            *service = Arc::clone(self.load().service(&service.key)?);
+            let current = Arc::clone(self.load().service(&service.key)?);
+            // The request was admitted before the service was hidden, so it may be a stranger's.
+            if current.proxy.internal && !service.proxy.internal {
+                return None;
+            }
+            *service = current;
         }
     }
 

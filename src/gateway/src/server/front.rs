@@ -55,6 +55,8 @@ pub struct Entrance {
     /// The service that gets every request, or `None` to route by host.
     pub service: Option<Arc<ServiceKey>>,
     pub tls: Option<TlsAcceptor>,
+    /// Whether only the cluster's targets may connect.
+    pub is_internal: bool,
 }
 
 /// State shared by the connections of one listener on one thread.
@@ -66,7 +68,16 @@ pub struct Front {
 }
 
 impl Front {
-    pub fn new(runtime: Handle, proxy: Arc<Proxy>, entrance: Entrance) -> Self {
+    /// The fronts of one listener.
+    pub fn for_each_thread(
+        proxies: &[(Handle, Arc<Proxy>)],
+        entrance: &Entrance,
+    ) -> Vec<Arc<Self>> {
+        let front = |(runtime, proxy)| Arc::new(Self::new(runtime, proxy, entrance.clone()));
+        proxies.iter().cloned().map(front).collect()
+    }
+
+    fn new(runtime: Handle, proxy: Arc<Proxy>, entrance: Entrance) -> Self {
         let mut http1 = http1::Builder::new();
         let limits = &proxy.limits;
         http1
@@ -85,12 +96,20 @@ impl Front {
         _graceful: Watcher,
         stop: &CancellationToken,
     ) -> Result<(), BoxError> {
+        if self.entrance.is_internal && !self.is_target(accepted.address) {
+            return Err("only targets may use an internal port".into());
+        }
+
         let connections = &self.proxy.capacity.connections;
         let slot = Slot::new(accepted.address.ip());
         slot.register(connections);
 
         let serving = pin!(self.serve_in(Arc::clone(&slot), accepted, stop));
         slot.hold(connections, serving).await.unwrap_or(Ok(()))
+    }
+
+    fn is_target(&self, peer: SocketAddr) -> bool {
+        self.proxy.table.load().names.sites.internal.targets.contains(&peer.ip().to_canonical())
     }
 
     async fn serve_in(
@@ -108,8 +127,9 @@ impl Front {
 
         let pinned = self.entrance.service.clone();
         let meters = Arc::clone(&self.proxy.meters);
-        let inbound = Arc::new(Inbound::new(peer, pinned, meters, slot, accepted.permit));
-        self.negotiate(stream, inbound, stop).await
+        let mut inbound = Inbound::new(peer, pinned, meters, slot, accepted.permit);
+        inbound.is_internal = self.entrance.is_internal;
+        self.negotiate(stream, Arc::new(inbound), stop).await
     }
 
     /// Finds out who is at the other end. With the PROXY protocol, that is the balancer's client.
@@ -119,6 +139,11 @@ impl Front {
         mut address: SocketAddr,
         slot: &Arc<Slot>,
     ) -> Result<Peer, BoxError> {
+        // A calling service is no proxy, even if its target is in a trusted network.
+        if self.entrance.is_internal {
+            return Ok(Peer::new(address, false));
+        }
+
         let trust = &self.proxy.trust;
         let is_secure = self.entrance.tls.is_some();
         if trust.proxy_protocol && trust.lists(address.ip()) {

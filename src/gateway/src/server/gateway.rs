@@ -21,6 +21,7 @@ use super::{
     admin::Admin,
     error::GatewayError,
     front::Front,
+    internal::InternalListeners,
     listen::{Bound, accept, listen, open_listeners, serve_admin},
     workers::Workers,
 };
@@ -35,7 +36,7 @@ use crate::{
     telemetry::{access_log::AccessLog, measure::Meters},
     transport::{upgrade::Tunnels, upstream::Upstream},
 };
-use swell_records::domain::Frontend;
+use swell_records::domain::{Frontend, INTERNAL_PORTS};
 use swell_values::ids::GatewayId;
 use swell_wire::desired::StateVersion;
 
@@ -231,7 +232,9 @@ impl Gateway {
 
         let mut hosts = self.config.hosts.clone();
         hosts.named = hosts.named.into_iter().take(Frontend::NAMED_MAX).collect();
-        (http.is_some() || https.is_some()).then(|| Box::new(Frontend { http, https, hosts }))
+        let internal = self.config.internal;
+        let has_listener = http.or(https).or(internal).is_some();
+        has_listener.then(|| Box::new(Frontend { http, https, hosts, internal }))
     }
 
     /// Moves each listener into a task that accepts its connections until `shutdown`.
@@ -248,10 +251,17 @@ impl Gateway {
 
         let mut accepting = JoinSet::new();
         for Bound { listener, entrance, .. } in self.listeners.drain(..) {
-            let front = |(runtime, proxy)| Arc::new(Front::new(runtime, proxy, entrance.clone()));
-            let fronts = proxies.iter().cloned().map(front).collect();
+            let fronts = Front::for_each_thread(&proxies, &entrance);
             let permits = Arc::clone(&permits);
             accepting.spawn(accept(listener, fronts, permits, drain_timeout, shutdown.clone()));
+        }
+
+        if let Some(first) = self.config.internal {
+            // Each listener holds a permit while it waits for a connection.
+            let permits = Arc::new(Semaphore::new(open_max + usize::from(INTERNAL_PORTS)));
+            let table = self.table.clone();
+            let internal = InternalListeners { first, table, proxies, permits, drain_timeout };
+            accepting.spawn(internal.run(shutdown.clone()));
         }
         accepting
     }

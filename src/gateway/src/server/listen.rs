@@ -75,6 +75,7 @@ pub fn open_listeners(
         let entrance = Entrance {
             service: wanted.service.clone().map(Arc::new),
             tls: if wanted.tls { Some(tls.clone()) } else { None },
+            is_internal: false,
         };
         listeners.push(Bound { listener, address, entrance });
     }

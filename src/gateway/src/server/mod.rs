@@ -6,6 +6,7 @@ mod admin;
 pub mod error;
 mod front;
 pub mod gateway;
+mod internal;
 mod listen;
 mod streams;
 mod workers;

@@ -320,6 +320,7 @@ async fn agent_session_passes_frames_both_ways_until_either_end_closes() {
         assigned_by: Default::default(),
         reports_hash: ReportsHash::default(),
         reports_sequence: 1,
+        targets_hash: None,
     };
     agent.send(binary(&AgentToServer::Hello(hello))).await.unwrap();
     let frame: ServerToAgent = rmp_serde::from_slice(&next(&mut agent).await.into_data()).unwrap();

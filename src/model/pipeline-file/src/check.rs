@@ -25,6 +25,7 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
     let mut checker = Checker { file, broken, found };
     for (name, service) in &file.service {
         checker.service(&format!("service.{name}"), service);
+        checker.callers(name, service);
     }
 
     for (name, accessory) in &file.accessory {
@@ -130,6 +131,13 @@ impl Checker<'_> {
             let help = self.which_port(service, "http");
             let message = format!("`{path}.health` does not say which port to probe");
             self.add(&format!("{path}.health.http"), "missing_key", message, Some(help));
+        }
+    }
+
+    fn callers(&mut self, name: &ServiceName, service: &Service) {
+        if !service.proxy.callers.is_empty() && name.as_str().contains('.') {
+            let message = format!("`{name}` cannot have callers, because its name has a dot");
+            self.contradiction(&format!("service.{name}.proxy"), message, "rename the service");
         }
     }
 

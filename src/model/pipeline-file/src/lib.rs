@@ -41,7 +41,7 @@ pub use self::{
     health::{Health, Probe},
     interpolate::{InterpolationError, Variable, expand, variables},
     paths::PathFilter,
-    proxy::{AssetGlobs, ProxySettings},
+    proxy::{AssetGlobs, Caller, ProxySettings},
     quantities::Thousandths,
     schema::json_schema,
     service::{

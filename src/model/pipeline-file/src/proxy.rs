@@ -1,8 +1,11 @@
 //! The section `[service.NAME.proxy]`, which says how gateways treat a service's requests.
 
+use std::{collections::BTreeSet, fmt, str::FromStr};
+
 use globset::GlobSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use swell_values::ids::{IdError, PipelineName, TeamName};
 
 use crate::{
     paths::{glob, glob_set},
@@ -13,6 +16,9 @@ use crate::{
 /// paths that anybody can send.
 const ASSET_GLOBS_MAX: usize = 16;
 const ASSET_GLOB_BYTES_MAX: usize = 128;
+
+/// Maximum number of pipelines in `callers`.
+const CALLERS_MAX: usize = 128;
 
 /// How gateways treat the service's requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -33,11 +39,28 @@ pub struct ProxySettings {
     pub affinity: bool,
     /// Whether the gateway compresses text responses with gzip.
     pub compression: bool,
+    /// Other pipelines that may call the service as `SERVICE.PIPELINE.swell.internal`, from private
+    /// networks in the same environment. Write "shop" for a pipeline of your own team, and
+    /// "retail/shop" for one of the team `retail`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub callers: BTreeSet<Caller>,
+    /// Whether gateways hide the service from the public, whatever domain leads to it. Default:
+    /// true if the service has `callers`, otherwise false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub internal: bool,
 }
 
 impl Default for ProxySettings {
     fn default() -> Self {
-        Self { buffering: true, assets: None, affinity: false, compression: false }
+        Self {
+            buffering: true,
+            assets: None,
+            affinity: false,
+            compression: false,
+            callers: BTreeSet::new(),
+            internal: false,
+        }
     }
 }
 
@@ -57,8 +80,15 @@ impl ProxySettings {
             assets: newer.assets,
             affinity: older.affinity || newer.affinity,
             compression: older.compression && newer.compression,
+            callers: newer.callers,
+            internal: older.internal || newer.internal,
         };
         releases.into_iter().cloned().reduce(merge).unwrap_or_default()
+    }
+
+    /// Only the keys that say who may reach the service.
+    pub fn access(&self) -> Self {
+        Self { callers: self.callers.clone(), internal: self.internal, ..Self::default() }
     }
 
     /// Compiles `assets`. `None` if the key is not set.
@@ -70,15 +100,67 @@ impl ProxySettings {
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let default = Self::default();
+        let callers = section.or("callers", BTreeSet::new(), read_callers);
         let settings = Self {
             buffering: section.or("buffering", default.buffering, |value| value.boolean()),
             assets: section.opt("assets", read_assets),
             affinity: section.or("affinity", default.affinity, |value| value.boolean()),
             compression: section.or("compression", default.compression, |value| value.boolean()),
+            internal: section.or("internal", !callers.is_empty(), |value| value.boolean()),
+            callers,
         };
         section.finish();
         Some(settings)
     }
+}
+
+/// A pipeline that may call a service. It always includes a team, so that no other team gains
+/// access by taking the pipeline's name.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Caller {
+    /// `None` for the team of the called service.
+    pub team: Option<TeamName>,
+    pub pipeline: PipelineName,
+}
+
+impl FromStr for Caller {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        Ok(match text.split_once('/') {
+            Some((team, name)) => Self { team: Some(team.parse()?), pipeline: name.parse()? },
+            None => Self { team: None, pipeline: text.parse()? },
+        })
+    }
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.team {
+            Some(team) => write!(f, "{team}/{}", self.pipeline),
+            None => write!(f, "{}", self.pipeline),
+        }
+    }
+}
+
+impl TryFrom<String> for Caller {
+    type Error = IdError;
+
+    fn try_from(text: String) -> Result<Self, IdError> {
+        text.parse()
+    }
+}
+
+impl From<Caller> for String {
+    fn from(caller: Caller) -> Self {
+        caller.to_string()
+    }
+}
+
+fn read_callers(value: Value<'_>) -> Option<BTreeSet<Caller>> {
+    let items = value.items(r#"a list of pipelines such as ["shop"]"#, CALLERS_MAX)?;
+    items.iter().map(|item| item.parsed::<Caller>(r#""shop""#)).collect()
 }
 
 /// The compiled globs of [`ProxySettings::assets`].

@@ -8,7 +8,7 @@ use swell_values::ids::PipelineName;
 use crate::{
     build::{Build, Runner},
     cluster::Cluster,
-    domain::{Domain, Maintenance},
+    domain::{CallableService, Domain, GatewayFrontend, Maintenance},
     event::Event,
     flag::FlagSet,
     fleet::{
@@ -56,6 +56,8 @@ pub enum Change {
     Flags(Arc<FlagSet>),
     Domain(Arc<Domain>),
     Maintenance(Arc<Maintenance>),
+    CallableService(Arc<CallableService>),
+    GatewayFrontend(Arc<GatewayFrontend>),
     /// The record under this key was removed.
     Removed(Table, Key),
 }
@@ -107,6 +109,8 @@ published! {
     FlagSet => Change::Flags,
     Domain => Change::Domain,
     Maintenance => Change::Maintenance,
+    CallableService => Change::CallableService,
+    GatewayFrontend => Change::GatewayFrontend,
     Trigger => |trigger: Arc<Trigger>| Change::Trigger(trigger.pipeline.clone()),
     PendingStatus => |status: Arc<PendingStatus>| Change::Trigger(status.pipeline.clone()),
 }

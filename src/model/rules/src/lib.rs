@@ -17,6 +17,7 @@
 //! - `branches`, `push`: the refs of a pipeline, and which pushes are built
 //! - `detachment`: the deployments that a restored cluster leaves alone
 //! - `instances`, `port_leases`, `labels`: the addresses, ports and labels of targets
+//! - `names`: what the services of a deployment can call by name
 //! - `health`, `failing_requests`: how a deployment is doing now
 
 pub mod access;
@@ -45,6 +46,7 @@ pub mod image;
 pub mod instances;
 mod labels;
 pub mod lifecycle;
+pub mod names;
 pub mod notification;
 pub mod ownership;
 mod person;

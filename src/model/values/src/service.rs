@@ -24,6 +24,11 @@ impl ServiceKey {
         format!("{}.{}.{}", self.service, self.pipeline, self.environment)
     }
 
+    /// The host name that other pipelines call. Its suffix keeps it from shadowing a site's names.
+    pub fn internal_host(&self) -> String {
+        format!("{}.{}.swell.internal", self.service, self.pipeline)
+    }
+
     /// The pipeline and the environment.
     pub fn deployment(&self) -> DeploymentId {
         DeploymentId::new(&self.pipeline, &self.environment)

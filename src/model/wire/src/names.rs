@@ -27,19 +27,12 @@ pub struct Destination {
 /// The names of a target's deployments, and the ports that only those names may lead to.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Names {
+    /// An accessory has no entry, and uses the names of its application.
     pub deployments: BTreeMap<DeploymentId, Arc<DeploymentNames>>,
     /// The internal listeners of all gateways.
     pub gateway_ports: Vec<(IpAddr, PortRange)>,
-    /// The ranges from which any target leases ports, sorted and without overlaps.
-    pub leased_ports: Vec<PortRange>,
-}
-
-impl Names {
-    /// Identifies these names, so that a server need not send them twice.
-    pub fn hash(&self) -> Digest {
-        // Plain fields always serialize.
-        Digest::of(&rmp_serde::to_vec(self).unwrap_or_default())
-    }
+    /// The public listeners of all gateways.
+    pub gateways: Vec<SocketAddr>,
 }
 
 /// What an agent knows about the rest of the cluster.
@@ -59,7 +52,10 @@ impl AddressBook {
         if let Some(mut names) = update.names {
             for deployment in update.detached {
                 let Some(known) = self.names.deployments.remove(&deployment) else { continue };
-                names.deployments.insert(deployment, known);
+                let current = Arc::make_mut(names.deployments.entry(deployment).or_default());
+                for (name, destination) in known.iter() {
+                    current.entry(name.clone()).or_insert_with(|| destination.clone());
+                }
             }
             self.names = names;
         }
@@ -80,7 +76,7 @@ pub struct AddressUpdate {
     pub state_version: StateVersion,
     /// `None` if they are unchanged.
     pub names: Option<Names>,
-    /// Deployments whose names the agent keeps, because it knows more than a restored cluster.
+    /// Deployments that also keep their earlier names, which a restored cluster may have lost.
     pub detached: BTreeSet<DeploymentId>,
     pub targets: Vec<TargetsChange>,
 }

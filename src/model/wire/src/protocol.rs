@@ -24,6 +24,7 @@ use swell_values::{
 use crate::{
     desired::{DesiredChange, DesiredTarget, StateVersion},
     distribution::{DistributionPlan, FetchReport},
+    names::{AddressUpdate, TargetsHash},
     processes::{ProcessQuery, ProcessReport},
     service_logs::LogRequest,
     task::messages::AssignedTask,
@@ -123,6 +124,9 @@ pub struct AgentHello {
     /// [`ReturningAgent`](crate::fleet::ReturningAgent).
     #[serde(default)]
     pub reports_sequence: u64,
+    /// Identifies the targets' addresses that the agent knows, so that only changes are sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub targets_hash: Option<TargetsHash>,
 }
 
 /// Messages from a server to an agent.
@@ -162,6 +166,9 @@ pub enum ServerToAgent {
     /// The flags of one deployment of the target, as of `state_version`. Sent at the start of each
     /// session and whenever they change.
     Flags { state_version: StateVersion, values: Arc<FlagValues> },
+    /// Names and addresses, for a target whose environments have private networks. Sent at the
+    /// start of each session and whenever they change, before the desired state that needs them.
+    Addresses(Box<AddressUpdate>),
     /// Requests a page of the services' output.
     ReadLogs(Box<LogRequest>),
     /// Requests a report on the processes of a rollout's releases.

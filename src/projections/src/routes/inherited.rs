@@ -30,7 +30,8 @@ pub(super) fn complete(
     route.proxy = if is_deploying {
         ProxySettings::shared_by([&inherited.proxy, &route.proxy])
     } else {
-        inherited.proxy.clone()
+        let internal = inherited.proxy.internal || route.proxy.internal;
+        ProxySettings { internal, ..inherited.proxy.clone() }
     };
 
     for (release, instances) in

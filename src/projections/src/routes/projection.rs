@@ -253,14 +253,25 @@ impl Routes {
     ) -> ProxySettings {
         let idle = split.and_then(Split::idle_release);
         let mut settings = Vec::new();
+        let mut internal = false;
         for of_release in instances.chunk_by(|one, next| one.release == next.release) {
             let release = of_release[0].release;
+            internal |= self.is_internal(release, service);
             let is_serving = of_release.iter().any(|one| one.state == InstanceState::Serving);
             if is_serving && Some(release) != idle {
                 settings.extend(self.known(release, service).map(|known| &known.proxy));
             }
         }
-        ProxySettings::shared_by(settings)
+        ProxySettings { internal, ..ProxySettings::shared_by(settings) }
+    }
+
+    /// Whether `release` hides the service. Agents know that of a release which a restore has lost.
+    fn is_internal(&self, release: &ReleaseId, service: &ServiceKey) -> bool {
+        if let Some(known) = self.known(release, service) {
+            return known.proxy.internal;
+        }
+        let held = self.detachment(service).and_then(|known| known.services.get(&service.service));
+        held.and_then(|held| held.exposure.as_ref()).is_some_and(|exposure| exposure.is_internal)
     }
 
     /// The whole table.

@@ -1,18 +1,23 @@
-//! The domains and maintenance pages of the cluster, and the part of them that one gateway gets.
+//! The domains, maintenance pages and callable services of the cluster, and the part of them that
+//! one gateway gets.
 
 use std::collections::BTreeMap;
 
 use swell_records::{
     change::Change,
-    domain::{Domain, Maintenance, Sites},
+    domain::{CallableService, Domain, Maintenance, Sites},
     tables::{Key, ReadTables, Record as _, Scan, Table, TablesError},
 };
 use swell_values::service::ServedServices;
+
+use crate::target_addresses::TargetAddresses;
 
 #[derive(Debug, Default)]
 pub(super) struct AllSites {
     domains: BTreeMap<Key, Domain>,
     maintenance: BTreeMap<Key, Maintenance>,
+    callable: BTreeMap<Key, CallableService>,
+    targets: TargetAddresses,
     /// The log index of the last change, or at which the records were read.
     pub changed_at: u64,
 }
@@ -26,10 +31,15 @@ impl AllSites {
         tables.for_each(Scan::all(), |page: Maintenance| {
             all.maintenance.insert(page.key(), page);
         })?;
+        tables.for_each(Scan::all(), |callable: CallableService| {
+            all.callable.insert(callable.key(), callable);
+        })?;
+        all.targets = TargetAddresses::from_tables(tables)?;
         Ok(all)
     }
 
     pub fn update(&mut self, change: &Change, index: u64) {
+        let has_other_targets = self.targets.update(change);
         match change {
             Change::Domain(domain) => {
                 drop(self.domains.insert(domain.key(), Domain::clone(domain)))
@@ -39,6 +49,11 @@ impl AllSites {
             }
             Change::Removed(Table::Domains, key) => drop(self.domains.remove(key)),
             Change::Removed(Table::Maintenance, key) => drop(self.maintenance.remove(key)),
+            Change::CallableService(callable) => {
+                drop(self.callable.insert(callable.key(), CallableService::clone(callable)))
+            }
+            Change::Removed(Table::CallableServices, key) => drop(self.callable.remove(key)),
+            _ if has_other_targets && !self.callable.is_empty() => {}
             _ => return,
         }
         self.changed_at = index;
@@ -58,7 +73,14 @@ impl AllSites {
                 sites.maintenance.insert(page.deployment.clone(), page.message.clone());
             }
         }
+        for callable in self.callable.values() {
+            sites.internal.services.insert(callable.service.clone(), callable.offset);
+        }
+
         sites.limit_to(serves);
+        if !sites.internal.is_empty() {
+            sites.internal.targets = self.targets.all();
+        }
         sites
     }
 }

@@ -23,8 +23,8 @@ use swell_records::{
     command::{ClusterAction, Command},
     condition::{Condition, ConditionKind, RecordedCondition},
     domain::{
-        CertificateChoice, Domain, DomainAction, DomainTarget, Frontend, GatewayFrontend,
-        Maintenance, NewDomain, Site,
+        CallableService, CertificateChoice, Domain, DomainAction, DomainTarget, Frontend,
+        GatewayFrontend, Maintenance, NewDomain, Site,
     },
     flag::{FlagAction, FlagEdit, FlagSet},
     fleet::{
@@ -126,6 +126,7 @@ macro_rules! of_table {
             Table::HostCertificates => $function::<HostCertificate>($argument),
             Table::Domains => $function::<Domain>($argument),
             Table::Maintenance => $function::<Maintenance>($argument),
+            Table::CallableServices => $function::<CallableService>($argument),
             Table::GatewayFrontends => $function::<GatewayFrontend>($argument),
             Table::ImagesByName => $function::<ImageByName>($argument),
             Table::Releases => $function::<Release>($argument),
@@ -437,9 +438,18 @@ fn print_golden() {
         NewDomain { site, replaces: false, shares: false, certificate: CertificateChoice::Never };
     world.ok(DomainAction::Add(Box::new(new)));
     world.ok(DomainAction::StartMaintenance { deployment: name("shop/production"), message: None });
-    let frontend =
-        Frontend { http: "0.0.0.0:80".parse().ok(), https: None, hosts: Default::default() };
+    let frontend = Frontend {
+        http: "0.0.0.0:80".parse().ok(),
+        https: None,
+        hosts: Default::default(),
+        internal: None,
+    };
     world.put(&GatewayFrontend { gateway: "edge".into(), serves: ServedServices::All, frontend });
+    world.put(&CallableService {
+        service: name("pay/production/api"),
+        offset: 7,
+        exposure: Default::default(),
+    });
 
     world.put(&team::Team::new(name("pay")));
     let role = Some(team::TeamRole::Developer);

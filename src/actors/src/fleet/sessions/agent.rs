@@ -26,7 +26,7 @@ use crate::{
     },
     supervision::lease::Lease,
 };
-use swell_projections::flags::SentFlags;
+use swell_projections::{addresses::SentAddresses, flags::SentFlags};
 use swell_records::{
     fleet::{
         FleetAction, TargetInfo,
@@ -86,6 +86,7 @@ struct Session<'s> {
     /// The task runs that this session last sent.
     tasks: Vec<AssignedTask>,
     flags: SentFlags,
+    addresses: SentAddresses,
     /// Whether the agent awaits its upgrade. It is then sent only heartbeats and confirmations.
     is_outdated: bool,
 }
@@ -169,6 +170,7 @@ async fn open<'s>(
         assigned_by,
         reports_hash,
         reports_sequence,
+        targets_hash,
         ..
     } = hello;
 
@@ -241,6 +243,7 @@ async fn open<'s>(
         plan_hash: None,
         tasks: Vec::new(),
         flags: SentFlags::new(),
+        addresses: SentAddresses::new(targets_hash.unwrap_or_default()),
         is_outdated,
     };
     Ok((session, returning))
@@ -336,7 +339,11 @@ impl Session<'_> {
             return Err(DisconnectReason::TargetGone);
         }
 
-        let changes = if looks && !self.is_outdated { self.changes() } else { Vec::new() };
+        let mut changes = if looks && !self.is_outdated { self.changes() } else { Vec::new() };
+        if heartbeat && !self.is_outdated {
+            let shared = self.shared;
+            changes.extend(self.changed_addresses(&shared.view.read()));
+        }
         self.outbox.changes_seen();
         // Check again. When the agent connected, it may have been impossible to tell whether this
         // server merely lags.
@@ -420,6 +427,7 @@ impl Session<'_> {
     fn changes(&mut self) -> Vec<ServerToAgent> {
         let projections = self.shared.view.read();
         let desired = self.changed_desired(&projections);
+        let addresses = self.changed_addresses(&projections);
         // Send no plan while this server is behind, because it could name neighbors that have since
         // been revoked.
         let plan = if self.is_behind { None } else { projections.distribution_plan(self.target) };
@@ -439,9 +447,20 @@ impl Session<'_> {
         plan.map(ServerToAgent::Distribution)
             .into_iter()
             .chain(flags)
+            .chain(addresses)
             .chain(desired)
             .chain(tasks)
             .collect()
+    }
+
+    /// Returns the names and addresses that the agent lacks, unless this server is behind it.
+    fn changed_addresses(&mut self, projections: &Projections) -> Option<ServerToAgent> {
+        if self.is_behind {
+            return None;
+        }
+        let Projections { addresses, assignments, .. } = projections;
+        let update = addresses.unsent(self.target, assignments, &mut self.addresses)?;
+        Some(ServerToAgent::Addresses(Box::new(update)))
     }
 
     /// Returns the desired state if the agent does not follow it yet, unless this server is behind

@@ -244,6 +244,7 @@ fn hello(agent: &str, number: u32) -> AgentHello {
         assigned_by: Default::default(),
         reports_hash: ReportsHash::default(),
         reports_sequence: 1,
+        targets_hash: None,
     }
 }
 

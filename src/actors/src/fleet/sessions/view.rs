@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use super::table::SessionTable;
 use crate::supervision::supervise::blocking;
 use swell_projections::{
+    addresses::Addresses,
     assignments::Assignments,
     distribution::{Distribution, Fleet},
     flags::Flags,
@@ -30,6 +31,7 @@ pub(super) struct Projections {
     pub distribution: Distribution,
     pub tasks: Tasks,
     pub flags: Flags,
+    pub addresses: Addresses,
 }
 
 impl Projections {
@@ -48,6 +50,7 @@ impl Projections {
             distribution,
             tasks: Tasks::from_tables(view)?,
             flags: Flags::from_tables(view)?,
+            addresses: Addresses::from_tables(view)?,
         })
     }
 
@@ -128,6 +131,7 @@ impl FleetView {
                 distribution,
                 tasks,
                 flags,
+                addresses,
             } = &mut *projections;
 
             targets.update(batch);
@@ -140,7 +144,8 @@ impl FleetView {
                 assigned,
                 distribution.update(batch, moved, &state, fleet)?
                     | tasks.update(batch)
-                    | flags.update(batch, &state)?,
+                    | flags.update(batch, &state)?
+                    | addresses.update(batch, &state, assignments)?,
             )
         };
 

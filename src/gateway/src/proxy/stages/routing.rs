@@ -38,10 +38,14 @@ pub fn find_service<B>(
         None => None,
     };
 
+    let service = wanted.and_then(|key| table.service(key));
+    if !inbound.is_internal && service.is_some_and(|service| service.proxy.internal) {
+        return Err(not_found(host, &table, &inbound.peer));
+    }
     if let Some(message) = wanted.and_then(|key| table.names.maintenance_of(key)) {
         return Err(OwnAnswer::Maintenance { message: message.clone() });
     }
-    if let Some(service) = wanted.and_then(|key| table.service(key)) {
+    if let Some(service) = service {
         return Ok(Arc::clone(service));
     }
 
@@ -55,8 +59,12 @@ pub fn find_service<B>(
         return Err(OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail));
     }
 
+    Err(not_found(host, &table, &inbound.peer))
+}
+
+fn not_found(host: Option<&Host>, table: &LiveTable, peer: &Peer) -> OwnAnswer {
     let name = host.map_or("", |host| host.name.as_str());
-    Err(OwnAnswer::refusal(StatusCode::NOT_FOUND, unknown_host(name, &table, &inbound.peer)))
+    OwnAnswer::refusal(StatusCode::NOT_FOUND, unknown_host(name, table, peer))
 }
 
 /// Redirects from one domain to another. The scheme, port, query and rest of the path stay.

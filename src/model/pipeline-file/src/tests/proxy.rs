@@ -44,3 +44,11 @@ fn settings_of_a_service_without_traffic_are_refused() {
     let found = PipelineFile::parse(&format!("{SERVICE}proxy.affinity = true")).unwrap_err();
     assert_eq!(found[0].code, "contradiction");
 }
+
+#[test]
+fn service_with_callers_is_internal_unless_it_says_otherwise() {
+    assert!(!settings("").internal);
+    assert!(settings("callers = ['shop', 'retail/till']").internal);
+    assert!(!settings("callers = ['shop'], internal = false").internal);
+    assert!(PipelineFile::parse(&file_with("callers = ['*']")).is_err());
+}

@@ -103,6 +103,9 @@ pub struct Frontend {
     /// The first listener with TLS.
     pub https: Option<SocketAddr>,
     pub hosts: Hosts,
+    /// The first address of its internal range, at which services call each other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub internal: Option<SocketAddr>,
 }
 
 impl Frontend {

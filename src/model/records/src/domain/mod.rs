@@ -2,6 +2,7 @@
 
 mod action;
 mod frontend;
+mod internal;
 mod name;
 mod rejection;
 mod state;
@@ -9,6 +10,7 @@ mod state;
 pub use self::{
     action::{CertificateChoice, DomainAction, NewDomain},
     frontend::{Frontend, GatewayFrontend, Hosts},
+    internal::{CallableService, Exposure, INTERNAL_PORTS, InternalSites, internal_address},
     name::{DomainName, HostPattern},
     rejection::DomainRejection,
     state::{Domain, DomainTarget, Maintenance, Site, Sites},

@@ -13,7 +13,7 @@ use swell_values::{
     units::Timestamp,
 };
 
-use super::DomainName;
+use super::{DomainName, InternalSites};
 use crate::tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, TablesError, key};
 
 /// What answers the requests for a domain.
@@ -154,23 +154,26 @@ impl Record for Maintenance {
     }
 }
 
-/// The domains and maintenance pages of one gateway.
+/// The domains, maintenance pages and callable services of one gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sites {
     pub domains: BTreeMap<DomainName, DomainTarget>,
     /// The message of each deployment that is in maintenance.
     pub maintenance: BTreeMap<DeploymentId, String>,
+    #[serde(default, skip_serializing_if = "InternalSites::is_empty")]
+    pub internal: InternalSites,
 }
 
 impl Sites {
     /// Whether there is nothing to tell a gateway.
     pub fn is_empty(&self) -> bool {
-        self.domains.is_empty() && self.maintenance.is_empty()
+        self.domains.is_empty() && self.maintenance.is_empty() && self.internal.is_empty()
     }
 
     /// Drops what does not concern a gateway of these services.
     pub fn limit_to(&mut self, serves: &ServedServices) {
         self.domains.retain(|_, target| serves.covers(target.environment()));
         self.maintenance.retain(|deployment, _| serves.touches(deployment));
+        self.internal.services.retain(|service, _| serves.contains(service));
     }
 }

@@ -9,6 +9,7 @@ use swell_values::{
     units::Timestamp,
 };
 
+use crate::domain::Exposure;
 use crate::flag::FlagValues;
 
 /// The most deployments in an inventory, and the most services of one deployment.
@@ -41,6 +42,8 @@ pub struct HeldService {
     pub traffic_port: Option<PortName>,
     pub has_data: bool,
     pub starts_in_place: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposure: Option<Exposure>,
 }
 
 /// A deployment in the routes of a gateway.

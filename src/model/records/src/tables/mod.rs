@@ -195,11 +195,13 @@ pub enum Table {
     Maintenance,
     /// What gateways are set to serve, by their names.
     GatewayFrontends,
+    /// The services that are called by name, by environment, pipeline and service.
+    CallableServices,
 }
 
 impl Table {
     /// All tables, in the order of their definition.
-    pub const ALL: [Table; 93] = [
+    pub const ALL: [Table; 94] = [
         Table::Cluster,
         Table::Servers,
         Table::Tokens,
@@ -293,6 +295,7 @@ impl Table {
         Table::Domains,
         Table::Maintenance,
         Table::GatewayFrontends,
+        Table::CallableServices,
     ];
 
     /// The stable name, as the column family and `doctor` use it.
@@ -391,6 +394,7 @@ impl Table {
             Table::Domains => "domains",
             Table::Maintenance => "maintenance",
             Table::GatewayFrontends => "gateway_frontends",
+            Table::CallableServices => "callable_services",
         }
     }
 }

@@ -331,6 +331,7 @@ impl<'a, T: Tables> Context<'a, T> {
             self.tables.put(&DeploymentByPipeline { pipeline, environment })?;
         }
         self.forget_deleted_candidates(deployment)?;
+        crate::names::callable::follow(self.tables, deployment)?;
         deployment.revision = self.index;
         self.tables.put(deployment)?;
         Ok(())
@@ -343,6 +344,7 @@ impl<'a, T: Tables> Context<'a, T> {
         self.tables.delete::<DeploymentByPipeline>(
             &DeploymentByPipeline { pipeline, environment }.key(),
         )?;
+        crate::names::callable::forget(self.tables, &deployment.id())?;
         Ok(self.tables.delete::<Deployment>(&deployment.key())?)
     }
 

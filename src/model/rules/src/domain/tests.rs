@@ -167,6 +167,7 @@ fn gateway_keeps_what_a_backup_lacks_until_a_person_decides() {
         generation: backup.generation,
         index,
         sites: Sites {
+            internal: Default::default(),
             domains: [(name("moved.test"), DomainTarget::Service(name(BLOG)))].into(),
             maintenance: [(shop.clone(), "Soon".to_owned())].into(),
         },

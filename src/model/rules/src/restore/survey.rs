@@ -91,6 +91,7 @@ fn add_keeper<T: Tables>(
             known.starts_in_place |= service.starts_in_place;
             if is_member && service.traffic_port.is_some() {
                 known.traffic_port.clone_from(&service.traffic_port);
+                known.exposure.clone_from(&service.exposure);
             }
         } else if detachment.services.len() < HELD_MAX {
             detachment.services.insert(name.clone(), service.clone());

@@ -213,6 +213,8 @@ fn service_route(
         Some(*release) != idle && instances.iter().any(|one| one.state == Routed::Serving)
     });
     let settings = with_users.filter_map(|(release, _)| known.proxy_settings(release, service));
-    let proxy = ProxySettings::shared_by(settings);
+    let mut proxy = ProxySettings::shared_by(settings);
+    let mut listed = releases.keys().filter_map(|release| known.proxy_settings(release, service));
+    proxy.internal = listed.any(|settings| settings.internal);
     (key, Arc::new(ServiceRoute { version: applied, releases, split, proxy }))
 }

@@ -187,9 +187,8 @@ impl DesiredRelease {
         for (name, settings) in &release.file.service {
             let settings = Service {
                 env: release.file.env_of(name, environment),
-                // Only gateways need these. An older agent would drop them, and compute another
-                // hash.
-                proxy: Default::default(),
+                // Only gateways use these. Agents remember who may call, for a restored cluster.
+                proxy: settings.proxy.access(),
                 ..settings.clone()
             };
             services.insert(name.clone(), DesiredService::new(settings, BTreeMap::new()));

@@ -2,6 +2,7 @@
 
 use swell_pipeline_file::Start;
 use swell_records::{
+    domain::Exposure,
     fleet::observation::AssignedBy,
     restore::{HeldRelease, HeldService, Inventory},
 };
@@ -67,5 +68,6 @@ fn describe(DesiredService { settings, .. }: &DesiredService) -> HeldService {
         traffic_port: settings.traffic_port().cloned(),
         has_data: !settings.data.is_empty(),
         starts_in_place: settings.start == Start::InPlace,
+        exposure: Exposure::of(settings),
     }
 }

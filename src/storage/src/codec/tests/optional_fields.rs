@@ -84,8 +84,12 @@ fn fill_deployment(deployment: &mut Deployment) {
     deployment.rotation = Some(Rotation { secrets: [name("db")].into(), request: statement() });
     deployment.placement = placement();
 
-    let held =
-        HeldService { traffic_port: Some(name("http")), has_data: true, starts_in_place: true };
+    let held = HeldService {
+        traffic_port: Some(name("http")),
+        has_data: true,
+        starts_in_place: true,
+        exposure: None,
+    };
     deployment.keepers = [0].into();
     deployment.detached = Some(Box::new(Detachment {
         stable: Some(name("shop@1")),

@@ -1,0 +1,112 @@
+//! Who gets which name, and how long a service keeps its port.
+
+#![allow(clippy::unwrap_used)]
+
+use swell_pipeline_file::PipelineFile;
+use swell_records::{
+    domain::{Exposure, Frontend, GatewayFrontend, Hosts},
+    fleet::{EnvironmentAction, GatewayId, RegisteredGateway},
+    rollout::Purpose,
+};
+use swell_values::{service::ServedServices, testing::name};
+
+use super::*;
+use crate::testing::World;
+
+const FILE: &str = "package.run = 'true'
+    [deploy.production]
+    strategy = 'rolling'
+    [service.web]
+    command = ['web']
+    ports.http = 'auto'
+    proxy.callers = ['till']";
+
+fn participant(team: &str) -> Participant {
+    Participant { team: Some(name(team)), is_private: true, is_detached: false, accessory: None }
+}
+
+fn api(callers: &[&str]) -> CallableService {
+    let callers = callers.iter().map(|caller| caller.parse().unwrap()).collect();
+    let exposure = Exposure { callers, ..Exposure::default() };
+    CallableService { service: name("billing/production/api"), offset: 6, exposure }
+}
+
+fn callable(world: &World) -> Vec<CallableService> {
+    CallableService::of(&world.tables, &name("shop/production")).unwrap()
+}
+
+#[test]
+fn names_go_to_the_owner_and_to_listed_pipelines_of_the_listed_team() {
+    let database = Participant { accessory: Some(Destination::default()), ..participant("pay") };
+    let participants = BTreeMap::from([
+        (name("billing"), participant("pay")),
+        (name("billing+db"), database),
+        (name("ledger"), participant("pay")),
+        (name("unlisted"), participant("pay")),
+        (name("shop"), participant("retail")),
+        (name("taken"), participant("strangers")),
+        (name("moved"), participant("strangers")),
+    ]);
+    let services = [api(&["ledger", "retail/shop", "taken", "retail/moved"])];
+
+    let mut found = Vec::new();
+    for (pipeline, names) in in_environment(&participants, &services, &Gateways::default()) {
+        found.extend(names.keys().map(|host| format!("{pipeline}: {host}")));
+    }
+    assert_eq!(
+        found,
+        [
+            "billing: api",
+            "billing: api.billing.swell.internal",
+            "billing: db",
+            "ledger: api.billing.swell.internal",
+            "shop: api.billing.swell.internal",
+        ]
+    );
+}
+
+#[test]
+fn service_keeps_its_port_and_the_callers_of_its_running_releases_until_it_is_undeployed() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    world.deployed(1, &file);
+    let first = callable(&world).remove(0);
+
+    let next = world.release(2, &PipelineFile::parse(&FILE.replace("till", "kiosk")).unwrap());
+    let rollout = world.start(&next, Purpose::Deploy).unwrap();
+    assert_eq!(callable(&world)[0].exposure.callers.len(), 2);
+    world.complete(rollout);
+    let second = callable(&world).remove(0);
+    assert_eq!(second.offset, first.offset);
+    assert!(second.exposure.callers.is_disjoint(&first.exposure.callers));
+
+    world.ok(EnvironmentAction::Undeploy {
+        name: name("production"),
+        pipeline: name("shop"),
+        why: None,
+    });
+    assert!(callable(&world).is_empty());
+}
+
+#[test]
+fn disconnected_gateway_carries_calls_only_if_there_is_no_other() {
+    let mut world = World::new();
+    let mut add = |ip: &str, is_connected: bool| {
+        let internal = format!("{ip}:30000").parse().ok();
+        let frontend = Frontend { http: None, https: None, hosts: Hosts::default(), internal };
+        world.put(&GatewayFrontend { gateway: ip.into(), serves: ServedServices::All, frontend });
+        let disconnected_at = (!is_connected).then_some(world.now);
+        world.put(&RegisteredGateway {
+            id: GatewayId(ip.into()),
+            name: ip.into(),
+            serves: ServedServices::All,
+            revision: 1,
+            disconnected_at,
+            is_lost: false,
+        });
+        format!("{:?}", Gateways::load(&world.tables).unwrap().addresses(&api(&[])))
+    };
+
+    assert_eq!(add("10.0.0.1", false), "[10.0.0.1:30006]");
+    assert_eq!(add("10.0.0.2", true), "[10.0.0.2:30006]");
+    assert_eq!(add("10.0.0.1", true), "[10.0.0.1:30006, 10.0.0.2:30006]");
+}
