@@ -132,5 +132,10 @@ fn isolation_checks() -> Vec<Check> {
             Check::passed(check.name, format!("not needed, and not available: {}", check.reason))
         }
     };
-    isolation::probe().checks.into_iter().map(shown).collect()
+    let mut checks: Vec<Check> = isolation::probe().checks.into_iter().map(shown).collect();
+
+    // This is only a warning, because the machine may never run a private instance.
+    let networks = swell_agent::check_private_networks();
+    checks.push(Check { hint: networks.fix, ..Check::passed(networks.name, networks.reason) });
+    checks
 }

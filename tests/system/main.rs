@@ -52,6 +52,7 @@ mod placement;
 mod planted_bugs;
 mod policy;
 mod ports;
+mod private_networks;
 mod private_sources;
 mod protections;
 mod push;

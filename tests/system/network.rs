@@ -22,6 +22,12 @@ pub fn enter() {
     ip(&mut Command::new("ip"), &format!("link set lo up\naddress add {ROUTER}/32 dev lo"));
 }
 
+/// Puts the services of a pipeline file on the host's network. A cluster whose builds need this
+/// machine's registries cannot [`enter`] a namespace, and must not change this machine's firewall.
+pub fn on_host_network(file: &str) -> String {
+    file.replace("network = \"private\"", "network = \"host\"")
+}
+
 /// A namespace with one link to the router.
 pub struct Machine {
     pub address: Ipv4Addr,
@@ -31,14 +37,16 @@ pub struct Machine {
 impl Machine {
     /// Creates a machine. Must be called on the thread that called [`enter`].
     pub fn new(number: u8) -> Self {
+        Self::at(Ipv4Addr::new(10, 77, 1, number))
+    }
+
+    /// Like `new`, with any address whose last number no other machine has.
+    pub fn at(address: Ipv4Addr) -> Self {
+        let number = address.octets()[3];
         let made = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).map(|()| File::open("/proc/thread-self/ns/net"))
         });
-        let machine = Self {
-            address: Ipv4Addr::new(10, 77, 1, number),
-            namespace: made.join().unwrap().unwrap().unwrap(),
-        };
-        let address = machine.address;
+        let machine = Self { address, namespace: made.join().unwrap().unwrap().unwrap() };
         let namespace =
             format!("/proc/{}/fd/{}", std::process::id(), machine.namespace.as_raw_fd());
         let link = format!("link add name to{number} type veth peer name eth0 netns {namespace}");

@@ -210,6 +210,7 @@ fn build_has_its_tags_is_not_root_and_may_name_its_own_folder() {
 #[test]
 fn static_site_is_served_after_init_and_browsers_drop_a_page_that_was_rolled_back() {
     require_root();
+    crate::network::enter();
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let repo = shop.repo(&[("index.html", "good")]);
@@ -247,6 +248,7 @@ const BUSYBOX_IMAGE: &str = "
 #[test]
 fn service_runs_the_entry_point_of_its_image_and_sees_no_program_of_the_target() {
     require_root();
+    crate::network::enter();
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     shop.sh(BUSYBOX_IMAGE);

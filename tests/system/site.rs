@@ -64,7 +64,7 @@ impl Site {
         self.wait_for_agents(number.into());
     }
 
-    /// Ends the agent and the instances of `target`, drops its firewall rules, and starts the agent.
+    /// Ends the agent and the instances of `target`, drops its rules, and starts the agent.
     pub fn reboot(&self, target: &str) {
         self.servers.kill_machine(target);
         self.targets[target]

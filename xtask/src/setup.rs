@@ -88,6 +88,7 @@ const NEEDS: &[Need] = &[
 /// Prerequisites that only tests need. Debian may start the daemons among them, but tests start
 /// their own on other ports.
 const TEST_NEEDS: &[Need] = &[
+    Need { package: "nftables", why: "private networks", sign: Sign::Program("nft") },
     Need { package: "iproute2", why: "network namespaces in tests", sign: Sign::Program("ip") },
     Need {
         package: "curl",

@@ -8,6 +8,7 @@ use crate::{
     config::options::Timing,
     delivery::{deliver::Origin, flags::Flags},
     isolation::exclusive::Exclusive,
+    network::Networks,
     processes::{console::Consoles, launch::HostInfo, monitor::Monitor, ports_in_use::PortsInUse},
     state::{
         address_book::Addresses, data_folder::Identity, layers::Layers, layout::Layout,
@@ -33,6 +34,7 @@ pub(crate) struct Context {
     pub server: watch::Sender<Option<String>>,
     pub reports: Reports,
     pub ports: PortsInUse,
+    pub networks: Networks,
     pub exclusive: Exclusive,
     pub flags: Arc<Flags>,
     pub addresses: Addresses,

@@ -30,6 +30,7 @@ use crate::{
     delivery::{flags::Flags, ofrep},
     isolation::{confinement::Confinement, exclusive::Exclusive},
     local_status,
+    network::Networks,
     processes::{launch::HostInfo, ports_in_use::PortsInUse},
     session::{
         connection::{self, Following},
@@ -94,16 +95,16 @@ impl Agent {
             open_distributor(&mut options, confinement.layout.clone(), &servers, layers.clone())?;
         let (flags, flag_port) = Flags::open(&folder.path)?;
 
+        let addresses = Addresses::open(&folder.path);
+        let host =
+            HostInfo { info: options.info, tag: folder.tag(), confinement, flags: flags.address() };
+
         let context = Context {
             identity: folder.begin_incarnation()?,
-            host: HostInfo {
-                info: options.info,
-                tag: folder.tag(),
-                confinement,
-                flags: flags.address(),
-            },
+            networks: Networks::open(&host, addresses.watch()),
+            host,
             flags: Arc::new(flags),
-            addresses: Addresses::open(&folder.path),
+            addresses,
             assigned_tasks: watch::Sender::default(),
             consoles: Default::default(),
             monitor: Arc::default(),
@@ -144,6 +145,7 @@ impl Agent {
         let _tasks_and_flags = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::join!(
                 tasks::run(Arc::clone(&context)),
+                context.networks.run(),
                 local_status::serve(&context),
                 Arc::clone(&context.monitor).run(),
                 ofrep::serve(listener, Arc::clone(&context.flags)),
@@ -181,6 +183,8 @@ impl Agent {
         for error in ends.into_iter().filter_map(Result::err) {
             tracing::error!(%error, "a task of the agent panicked");
         }
+        // After a drain, this removes the last rules.
+        self.context.networks.reconcile().await;
         Ok(())
     }
 

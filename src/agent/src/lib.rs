@@ -10,6 +10,7 @@
 //! - `tasks`: commands of a release that run once
 //! - `converge`: takes the steps of each deployment, one after the other
 //! - `context`: the state that the session and the deployments share
+//! - `network`: the private networks of instances and tasks
 //! - `processes`: launches, probes and observes processes
 //! - `errors`: finds and counts the errors in a service's output
 //! - `decide`: pure rules that derive the next step from desired, recorded and observed state
@@ -31,6 +32,7 @@
 //! | `heirs` | the deployments whose `NAME` is only `PIPELINE`, because version 0.1.0 ran them |
 //! | `addresses` | the names that private instances use, and the addresses of other machines |
 //! | `flags` | the feature flags, and the port and the key with which services read them |
+//! | `networks/` | the private networks and their `hosts` files, while there are any |
 //! | `tasks/ID-ATTEMPT` | the release and the shim of a task, until the servers have its result |
 //! | `ballast` | 1 MiB that is removed for a rollback on a full disk, and recreated before the next step once there is space |
 //! | `archives/HEX` | compressed artifacts, from their first piece until they are unpacked and their rollout has ended |
@@ -60,6 +62,7 @@ mod errors;
 mod host;
 mod isolation;
 mod local_status;
+mod network;
 mod processes;
 mod session;
 mod state;
@@ -74,4 +77,5 @@ pub use self::{
     },
     decide::UNHEALTHY_AFTER_FAILURES,
     host::Agent,
+    network::check_private_networks,
 };

@@ -128,7 +128,8 @@ fn prepare_folder(folder: PathBuf, spec: &ShimSpec) -> Result<(), RuntimeError> 
     }
 }
 
-fn status_now(dir: &Path) -> Result<ShimStatus, RuntimeError> {
+/// Like [`status`], but blocking.
+pub fn status_now(dir: &Path) -> Result<ShimStatus, RuntimeError> {
     if let Some(record) = read_exit(dir)? {
         return Ok(ShimStatus::Exited(record));
     }
@@ -280,6 +281,11 @@ impl ShimHandle {
     /// record yet.
     pub fn has_command_ended(&self) -> bool {
         matches!(read_process(&self.dir, CHILD_PID_FILE), Ok(Some(command)) if !command.is_alive())
+    }
+
+    /// The id of the process that the shim started.
+    pub fn command_pid(&self) -> Option<i32> {
+        Some(read_process(&self.dir, CHILD_PID_FILE).ok()??.pid)
     }
 
     /// A process of the command that a signal such as SIGSTOP has stopped.

@@ -34,7 +34,7 @@ fn django(client: &Client, repo: &Repo) -> String {
 
     let init = client.command().args(["init", "--force"]).current_dir(&repo.path).output();
     assert!(init.unwrap().status.success());
-    let written = read("swell.toml");
+    let written = crate::network::on_host_network(&read("swell.toml"));
     let (service, _) = written.split_once("[deploy.").unwrap();
     format!("{service}secrets.TAX_KEY = 'tax_key'\n[deploy.production]\nauto = ['main']\n")
 }

@@ -8,7 +8,10 @@ use std::{
 
 use serde::Deserialize;
 
-use super::refusal::Refusal;
+use super::{
+    addresses::{AddressRange, GrantedAddress},
+    refusal::Refusal,
+};
 use swell_pipeline_file::Service;
 use swell_sandbox::shim::{is_capability, is_system_call};
 use swell_values::{
@@ -44,6 +47,8 @@ pub struct Policy {
     pub(crate) pids_max: u64,
     /// Whether people may run commands here with `swell run`.
     pub(crate) allow_run: bool,
+    /// The addresses of private networks.
+    pub(crate) private_range: AddressRange,
     grant: BTreeMap<PipelineName, Grant>,
 }
 
@@ -52,7 +57,14 @@ impl Default for Policy {
         // This range is above the ids of login users, /etc/subuid and systemd's containers. It is
         // below the ids that some programs treat as negative.
         let ids = IdRange { first: 0x7000_0000, last: 0x70ff_ffff };
-        Self { ids, memory_max: None, pids_max: 8192, allow_run: true, grant: BTreeMap::new() }
+        Self {
+            ids,
+            memory_max: None,
+            pids_max: 8192,
+            allow_run: true,
+            private_range: AddressRange::default(),
+            grant: BTreeMap::new(),
+        }
     }
 }
 
@@ -85,6 +97,7 @@ pub(crate) struct Grant {
     teams: Vec<TeamName>,
     users: Vec<String>,
     ports: Vec<u16>,
+    connect: Vec<GrantedAddress>,
     data_roots: Vec<PathBuf>,
     pub read_only: Vec<PathBuf>,
     pub groups: Vec<String>,
@@ -149,6 +162,16 @@ impl Policy {
 
     pub(crate) fn grant_of(&self, pipeline: &PipelineName) -> Grant {
         self.grant.get(pipeline).cloned().unwrap_or_default()
+    }
+
+    /// What the private instances of `pipeline` may connect to despite the filter.
+    pub(crate) fn granted_addresses(
+        &self,
+        pipeline: &PipelineName,
+        team: &TeamName,
+    ) -> Vec<GrantedAddress> {
+        let grant = self.grant_of(pipeline);
+        if grant.is_for(team) { grant.connect } else { Vec::new() }
     }
 
     /// The data directories that are granted to any pipeline.

@@ -95,7 +95,8 @@ impl Pipeline {
             &self.context.host,
         )?;
 
-        let spec = launch.spec(isolation);
+        let mut spec = launch.spec(isolation);
+        let _network = self.context.networks.attach(instance, &dir, &mut spec).await?;
         let started = self.context.runtime.start_with_secrets(&dir, &spec, &secrets).await;
         let handle = match started {
             Ok(handle) => handle,
@@ -222,10 +223,18 @@ impl Pipeline {
         }
 
         self.context.monitor.follow(&self.folder, handle.dir(), instance);
+        let service = &instance.settings.settings;
+        let private_port = match &service.health.port {
+            Some(port) if self.context.host.confinement.gives_network(service) => {
+                instance.listening_port(port)
+            }
+            _ => None,
+        };
         let watch = Watch {
             key: RunKey { id: instance.id, run: instance.run },
             handle,
             question,
+            private_port,
             health: instance.settings.settings.health.clone(),
             stop_timeout: instance.settings.settings.stop.timeout,
             probe_state,

@@ -23,7 +23,7 @@ use swell_wire::desired::StateVersion;
 /// their environment, so it stays the same across agent restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FlagAddress {
-    port: u16,
+    pub port: u16,
     /// The key from which each deployment's token is derived.
     secret: [u8; 32],
 }

@@ -83,6 +83,11 @@ impl Confinement {
         Ok(Self { policy, layout, data, target: options.info.name.clone(), hidden, ids })
     }
 
+    /// Whether the instances of `service` get private networks on this target.
+    pub fn gives_network(&self, service: &Service) -> bool {
+        service.is_private() && self.ids.is_some()
+    }
+
     /// The directories below which services keep their data.
     pub fn data_roots(&self) -> Vec<PathBuf> {
         self.policy.data_roots().chain([&self.layout.service_data]).cloned().collect()

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 
+use super::listeners::{ONLY_LOOPBACK, OTHER_PORT};
 use crate::{config::refusal::Refusal, decide::Fault, state::journal::Instance};
 use swell_records::fleet::observation::TargetFailure;
 use swell_sandbox::{
@@ -247,17 +248,25 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
     let text = short(output).to_lowercase();
     let image = instance.settings.settings.pinned.as_deref();
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
-    if says(&["requires elevated privileges"])
-        || says(&["permission denied", "eacces"]) && says(&["bind", "listen"])
+    if instance.settings.settings.is_private()
+        && says(&["connection refused", "econnrefused"])
+        && says(&["localhost", "127.0.0.1"])
     {
+        let hint = "in a private network, localhost is the instance itself; to reach the target, \
+                    write `network = \"host\"`, or ask its operator to grant `connect`";
+        return Some(hint.to_owned());
+    }
+
+    let was_denied = says(&["requires elevated privileges"])
+        || says(&["permission denied", "eacces"]) && says(&["bind", "listen"]);
+    if was_denied && !instance.settings.settings.is_private() {
         let own = instance.ports.iter().next().map(|(name, port)| {
             format!(
                 "it may listen only on its `ports`: pass it `${{port.{name}}}`, which was {port}"
             )
         });
         let fixed = image.and_then(|image| image.ports.first()).map(|port| {
-            let low = if *port < 1024 { " and the capability CAP_NET_BIND_SERVICE" } else { "" };
-            format!("; the image's own port {port} needs `ports = {{ http = {port} }}`, and a grant of that port{low} in the agent's file")
+            format!("; the image's own port {port} needs `ports = {{ http = {port} }}` and `network = \"private\"`")
         });
         return Some(
             own.unwrap_or_else(|| "the service may not listen, since it has no `ports`".to_owned())
@@ -290,6 +299,10 @@ fn hint_of_answer(answer: &str) -> &'static str {
             "set `health.http` to a path that answers an unauthenticated GET with 200"
         }
         Some(_) => "read the end of its output",
+        None if answer.contains(ONLY_LOOPBACK) => {
+            "make it listen on 0.0.0.0, because nobody can reach the loopback of a private network"
+        }
+        None if answer.contains(OTHER_PORT) => "write that port in `ports`, or listen on $PORT",
         None if answer.contains(": redirects ") => {
             "set `health.http` to a path that answers with 200, or `health.host` to the host that it wants"
         }

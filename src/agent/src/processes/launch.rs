@@ -18,6 +18,8 @@ use swell_sandbox::{
 };
 use swell_values::ids::{DeploymentId, PipelineName};
 
+/// The variable with the URL at which an instance reads its flags.
+pub(crate) const FLAGS_VARIABLE: &str = "OFREP_ENDPOINT";
 /// Size of each of the two files that hold an instance's output, in bytes.
 const OUTPUT_FILE_BYTES: u64 = 4 << 20;
 
@@ -65,7 +67,7 @@ impl Launch {
         let image = service.pinned.as_deref();
         let mut env = image.map(|image| image.env.clone()).unwrap_or_default();
         env.extend(own_env(pipeline, instance, &id, &host.info));
-        env.insert("OFREP_ENDPOINT".to_owned(), host.flags.url(&instance.environment, pipeline));
+        env.insert(FLAGS_VARIABLE.to_owned(), host.flags.url(&instance.environment, pipeline));
         for (name, value) in &service.env {
             env.insert(name.clone(), fill(value)?);
         }
@@ -149,13 +151,16 @@ fn variable_of(
     host: &HostInfo,
 ) -> Option<String> {
     let info = &host.info;
+    let has_own_network = host.confinement.gives_network(&instance.settings.settings);
     Some(match variable {
-        Variable::Port(port) => instance.ports.get(port)?.to_string(),
+        Variable::Port(port) => instance.listening_port(port)?.to_string(),
         Variable::Pipeline => deployment.pipeline.to_string(),
         Variable::Service => instance.service.to_string(),
         Variable::Release => instance.release.number.to_string(),
         Variable::Environment => instance.environment.to_string(),
         Variable::Target => info.name.to_string(),
+        // Programs bind this address, and a private network does not have the target's.
+        Variable::Address if has_own_network => "0.0.0.0".to_owned(),
         Variable::Address => info.address.to_string(),
         Variable::Region => info.region.clone(),
         Variable::Zone => info.zone.clone(),
@@ -187,7 +192,7 @@ fn own_env(
         .settings
         .settings
         .traffic_port()
-        .and_then(|port| instance.ports.get(port))
+        .and_then(|port| instance.listening_port(port))
         .map(|port| ("PORT", port.to_string()));
     own.into_iter().chain(port).map(|(name, value)| (name.to_owned(), value)).collect()
 }

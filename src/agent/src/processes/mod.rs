@@ -6,6 +6,7 @@
 //! - `port_conflicts`: finds the other program that holds a port
 //! - `watch`: the task that probes a running instance and waits for its exit
 //! - `probe`: runs one health probe
+//! - `listeners`: finds out that a program listens in the wrong place
 //! - `logs`: reads the output of services as lines
 //! - `monitor`: the errors, CPU time and memory of each release's processes
 //! - `console`: a task attempt's output and input, for users who watch it
@@ -14,6 +15,7 @@
 pub(crate) mod console;
 pub(crate) mod failure_details;
 pub(crate) mod launch;
+mod listeners;
 pub(crate) mod logs;
 pub(crate) mod monitor;
 pub(crate) mod port_conflicts;

@@ -61,11 +61,10 @@ fn holder(port: u16) -> Option<String> {
 /// Parses a line of /proc/net/tcp (proc(5)). Returns the inode if the line describes a socket that
 /// listens (state 0A) on `port`.
 fn listening_inode(line: &str, port: u16) -> Option<u64> {
-    let mut fields = line.split_whitespace();
-    let local = fields.nth(1)?;
-    let state = fields.nth(1)?;
-    let found = u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()?;
-    (state == "0A" && found == port).then(|| fields.nth(5)?.parse().ok())?
+    if super::listeners::listener(line)?.port() != port {
+        return None;
+    }
+    line.split_whitespace().nth(9)?.parse().ok()
 }
 
 #[cfg(test)]

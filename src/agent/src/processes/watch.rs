@@ -12,7 +12,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::probe::Question;
+use super::{listeners, probe::Question};
 use crate::decide::UNHEALTHY_AFTER_FAILURES;
 use swell_pipeline_file::Health;
 use swell_sandbox::{
@@ -98,6 +98,8 @@ pub(crate) struct Watch {
     pub key: RunKey,
     pub handle: ShimHandle,
     pub question: Question,
+    /// The port at which the probe arrives inside a private network.
+    pub private_port: Option<u16>,
     pub health: Health,
     pub stop_timeout: Millis,
     pub probe_state: ProbeState,
@@ -156,6 +158,18 @@ impl Watch {
         probe_events.send((key, ProbeEvent::Ended(record))).await.ok();
     }
 
+    /// Adds to a refused connection where the program listens instead.
+    fn explained(&self, failure: String) -> String {
+        if failure.lines().next().is_some_and(|line| line.contains("Connection refused"))
+            && let Some(port) = self.private_port
+            && let Some(pid) = self.handle.command_pid()
+            && let Some(mismatch) = listeners::mismatch(pid, port)
+        {
+            return format!("{failure}; {mismatch}");
+        }
+        failure
+    }
+
     /// Probes the instance repeatedly, and sends an event whenever the results change.
     async fn probe(mut self) {
         let interval = self.health.interval.as_duration();
@@ -170,6 +184,7 @@ impl Watch {
                 Some(pid) => Err(format!("its process {pid} was stopped by a signal")),
                 None => self.question.ask(self.health.timeout.as_duration()).await,
             };
+            let result = result.map_err(|failure| self.explained(failure));
             if result.is_err() && self.handle.has_command_ended() {
                 // The shim is about to report the exit, which ends this task. Until then it is
                 // unknown whether the failed probe is the instance's fault.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::layers;
-use swell_pipeline_file::Start;
+use swell_pipeline_file::{Port, Start};
 use swell_records::fleet::observation::{AssignedBy, TargetFailure};
 use swell_values::{
     digest::Digest,
@@ -151,6 +151,16 @@ impl Attempt {
 }
 
 impl Instance {
+    /// The number under which the program knows its port `name`. In a private network, this can
+    /// differ from the target's port.
+    pub fn listening_port(&self, name: &PortName) -> Option<u16> {
+        let service = &self.settings.settings;
+        match service.ports.get(name) {
+            Some(Port::Fixed(number)) if service.is_private() => Some(*number),
+            _ => self.ports.get(name).copied(),
+        }
+    }
+
     /// Whether this represents the command of a task, which no journal records.
     pub fn is_task(&self) -> bool {
         self.id == 0

@@ -23,6 +23,7 @@ use crate::{
     config::refusal::Refusal,
     context::Context,
     delivery::{deliver::deliver, secrets::for_shim},
+    network::Starting,
     processes::{console::Console, launch::Launch},
     state::{
         attempt_key::AttemptKey,
@@ -119,7 +120,7 @@ impl Attempt {
             prepared = self.prepare(&spec) => prepared,
             () = self.until_unwanted(false) => return None,
         };
-        let (shim_spec, secrets) = match prepared {
+        let (shim_spec, secrets, _network) = match prepared {
             Ok(prepared) => prepared,
             Err(Refusal { reason, hint, .. }) => {
                 return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
@@ -170,7 +171,7 @@ impl Attempt {
         }
     }
 
-    async fn prepare(&self, spec: &TaskSpec) -> Result<(ShimSpec, ShimSecrets), Refusal> {
+    async fn prepare(&self, spec: &TaskSpec) -> Result<(ShimSpec, ShimSecrets, Starting), Refusal> {
         let context = &self.context;
         let release = &spec.release;
         if spec.is_manual && !context.host.confinement.policy.allow_run {
@@ -202,7 +203,11 @@ impl Attempt {
             shim.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
         }
         self.console.connect(self.folder.join("shim").join(INPUT_FILE));
-        Ok((shim, secrets))
+
+        let instance = self.instance(release)?;
+        let shim_dir = self.folder.join("shim");
+        let network = self.context.networks.attach(&instance, &shim_dir, &mut shim).await?;
+        Ok((shim, secrets, network))
     }
 
     /// Describes the task as an instance, so that it is launched and confined like a service.

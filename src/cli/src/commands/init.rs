@@ -132,6 +132,7 @@ fn text(guess: &Guess, branch: &str) -> String {
         value(&guess.command),
         variables(&guess.env)
     );
+    text += "network = \"private\"  # \"host\" also reaches the target's own ports, such as a database on localhost\n";
     text += &match &guess.health_path {
         Some(path) => format!("health.http = {}\n", value(path)),
         None => "health.port = \"http\"  # only connects; better is a page that shows that it works: health.http = \"/PATH\"\n"

@@ -30,6 +30,7 @@ impl Shop {
 }
 
 fn start(agents: u16) -> (Dev, Shop) {
+    crate::network::enter();
     let dev = Dev::start(agents);
     let shop = Shop::create(&dev);
     shop.sh(PYTHON_IMAGE);
@@ -118,7 +119,7 @@ fn artifact_runs_in_an_image_on_a_target_without_python_and_hostile_images_stay_
 
     for (lines, message) in [
         (
-            "command = ['python3', '-m', 'http.server', '80']",
+            "network = 'host'\ncommand = ['python3', '-m', 'http.server', '80']",
             "the image's own port 80 needs `ports = { http = 80 }`",
         ),
         ("command = ['chown', '7', '/srv']", "the image seems to need root"),

@@ -1,5 +1,5 @@
-//! Tests that `swell init`, a commit and a push are enough to serve a project, without editing a
-//! line. The packages come from this machine's registries.
+//! Tests that `swell init`, a commit and a push are enough to serve a project. The packages come
+//! from this machine's registries, so the only edit is to use the host's network.
 
 use super::*;
 use crate::harness::{copy, example};
@@ -17,6 +17,8 @@ fn assert_served(make: impl FnOnce(&Shop, &Repo), path: &str, content: &str) -> 
     );
     println!("{said}");
     assert!(said.matches("check line").count() <= 1, "{said}");
+    let written = fs::read_to_string(repo.path.join("swell.toml")).unwrap();
+    repo.write("swell.toml", &crate::network::on_host_network(&written));
     shop.push(&repo);
     assert!(shop.get(path).contains(content), "{}", shop.get(path));
     (dev, said)

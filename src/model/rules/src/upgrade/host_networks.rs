@@ -24,7 +24,7 @@ mod tests {
 
     fn released(world: &mut World, commit: u8, lines: &str) -> (ServiceNetwork, Start) {
         let text = format!("[service.web]\ncommand = ['x']\nports.http = 80\n{lines}");
-        let id = world.release(commit.into(), &PipelineFile::parse(&text).unwrap());
+        let id = world.release(commit, &PipelineFile::parse(&text).unwrap());
         let release: Release = world.get(release_key(&id));
         let service = release.file.service.values().next().unwrap();
         (service.network, service.start)

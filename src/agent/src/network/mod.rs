@@ -1,0 +1,24 @@
+//! Gives instances and tasks private networks. The kernel carries all their traffic, so it does not
+//! depend on a running agent. This module does not know why an instance starts or ends: a network
+//! lasts as long as its shim.
+//!
+//! - `networks`: what the rest of the agent calls, and the periodic repair
+//! - `reconciler`: makes links, rules and files match the record
+//! - `record`: the networks of this agent, as they are saved
+//! - `names`: where each name leads, and the files through which instances resolve names
+//! - `rules`: the text of the agent's nftables table
+//! - `links`: namespaces, veth pairs and forwarding
+//! - `tools`: runs `ip` and `nft`
+//! - `firewall`: finds the host's firewalls that are in the way
+
+mod firewall;
+mod links;
+mod names;
+mod networks;
+mod reconciler;
+mod record;
+mod rules;
+mod tools;
+
+pub use self::firewall::check_private_networks;
+pub(crate) use self::networks::{Networks, Starting};

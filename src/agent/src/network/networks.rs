@@ -1,0 +1,229 @@
+//! Connects instances to private networks, and keeps those networks in order while the agent runs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use tokio::{net::TcpStream, sync::watch, task::JoinSet, time::timeout};
+
+use super::{
+    links::Namespace,
+    reconciler::Reconciler,
+    record::{self, Network},
+    rules::Settings,
+    tools,
+};
+use crate::{
+    config::{addresses::AddressRange, refusal::Refusal},
+    processes::launch::{FLAGS_VARIABLE, HostInfo},
+    state::journal::Instance,
+};
+use swell_sandbox::shim::{Isolation, ShimSpec};
+use swell_values::ids::DeploymentId;
+use swell_wire::names::{AddressBook, Names};
+
+/// Interval at which lost rules are restored, and ended networks removed.
+const RECONCILE_EVERY: Duration = Duration::from_secs(2);
+/// Time within which a gateway must accept a connection. It allows for one lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The private networks of one agent.
+pub(crate) struct Networks {
+    reconciler: Arc<Mutex<Reconciler>>,
+    book: watch::Receiver<Arc<AddressBook>>,
+    address: IpAddr,
+}
+
+/// Keeps a new network until its shim runs.
+#[derive(Default)]
+#[must_use]
+pub(crate) struct Starting {
+    _namespace: Option<Arc<Namespace>>,
+}
+
+impl Networks {
+    /// Loads the networks that the previous agent left. Blocking.
+    pub fn open(host: &HostInfo, book: watch::Receiver<Arc<AddressBook>>) -> Self {
+        let settings = Settings {
+            table: format!("swell-{}", host.tag),
+            // `ip` accepts 31 bits, and people choose small numbers.
+            group: (record::hash(&host.tag) >> 2) | (1 << 30),
+            address: host.info.address,
+            flag_port: host.flags.port,
+            policy: host.confinement.policy.clone(),
+        };
+        let folder = host.confinement.layout.data_dir.join("networks");
+        let reconciler = Arc::new(Mutex::new(Reconciler::load(folder, settings)));
+        Self { reconciler, book, address: host.info.address }
+    }
+
+    /// Prepares the network for `instance`, whose shim is about to start in `shim`, and adds it to
+    /// `spec`.
+    pub async fn attach(
+        &self,
+        instance: &Instance,
+        shim: &Path,
+        spec: &mut ShimSpec,
+    ) -> Result<Starting, Refusal> {
+        let network = network_of(instance, shim);
+        if !instance.settings.settings.is_private() {
+            self.unmap(network.ports).await;
+            return Ok(Starting::default());
+        }
+        let Isolation::Process(process) = &mut spec.kind else {
+            return without_isolation(instance, &network);
+        };
+        if self.address.is_ipv6() {
+            let hint = "give the agent an IPv4 `address`, or write `network = \"host\"`";
+            return Err(unavailable(instance, "this target has an IPv6 address", hint));
+        }
+
+        let added = self.locked(move |reconciler, book| {
+            let added = reconciler.add(network, book)?;
+            Ok((added, reconciler.record.range.at(AddressRange::FLAGS)))
+        });
+        let (added, flags) = added
+            .await
+            .map_err(|error| unavailable(instance, &error.to_string(), tools::REMEDY))?;
+
+        process.network = Some(added.for_shim);
+        if let Some(url) = spec.env.get_mut(FLAGS_VARIABLE)
+            && !instance.settings.settings.env.contains_key(FLAGS_VARIABLE)
+        {
+            *url = url.replacen("127.0.0.1", &flags.to_string(), 1);
+        }
+        Ok(Starting { _namespace: Some(added.namespace) })
+    }
+
+    /// Follows changes of names, and repairs the networks, until the future is dropped.
+    pub async fn run(&self) {
+        let mut book = self.book.clone();
+        while !matches!(timeout(RECONCILE_EVERY, book.changed()).await, Ok(Err(_))) {
+            self.reconcile().await;
+            self.avoid_unreachable_gateways().await;
+        }
+    }
+
+    /// Removes the networks whose commands have ended, and repairs the others.
+    pub async fn reconcile(&self) {
+        log_failure(self.locked(Reconciler::reconcile).await);
+    }
+
+    /// Ensures that no ended instance still gets the connections to `ports`.
+    async fn unmap(&self, ports: BTreeMap<u16, u16>) {
+        let unmapped = self.locked(move |reconciler, book| {
+            let overlaps = |old: &Network| old.ports.keys().any(|port| ports.contains_key(port));
+            if reconciler.record.networks.iter().any(overlaps) {
+                reconciler.reconcile(book)?;
+            }
+            Ok(())
+        });
+        log_failure(unmapped.await);
+    }
+
+    async fn avoid_unreachable_gateways(&self) {
+        let book = Arc::clone(&self.book.borrow());
+        let unreachable = unreachable_listeners(&book.names).await;
+        let avoided = self.locked(move |reconciler, book| {
+            if reconciler.unreachable == unreachable {
+                return Ok(());
+            }
+            reconciler.unreachable = unreachable;
+            reconciler.reconcile(book)
+        });
+        log_failure(avoided.await);
+    }
+
+    /// Runs `work` where blocking is allowed, with the newest addresses.
+    async fn locked<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Reconciler, &AddressBook) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let reconciler = Arc::clone(&self.reconciler);
+        let book = self.book.clone();
+        let done = tokio::task::spawn_blocking(move || {
+            let mut reconciler = reconciler.lock().unwrap_or_else(PoisonError::into_inner);
+            let newest = Arc::clone(&book.borrow());
+            work(&mut reconciler, &newest)
+        });
+        done.await.map_err(io::Error::other)?
+    }
+}
+
+/// The network that `instance` needs, still without an address.
+fn network_of(instance: &Instance, shim: &Path) -> Network {
+    let mut ports = BTreeMap::new();
+    for (name, outer) in &instance.ports {
+        ports.insert(*outer, instance.listening_port(name).unwrap_or(*outer));
+    }
+    Network {
+        deployment: DeploymentId::new(&instance.release.pipeline, &instance.environment),
+        team: instance.settings.settings.team.clone(),
+        shim: shim.to_owned(),
+        address: Ipv4Addr::UNSPECIFIED,
+        ports,
+    }
+}
+
+/// An agent that may run without isolation uses the host's network, if no port must be mapped.
+fn without_isolation(instance: &Instance, network: &Network) -> Result<Starting, Refusal> {
+    if network.ports.iter().any(|(outer, inner)| outer != inner) {
+        let hint = "run the agent as root, or write \"auto\" in `ports` and listen on $PORT";
+        return Err(unavailable(instance, "this target has no isolation", hint));
+    }
+    tracing::warn!(deployment = %network.deployment, "no isolation, using the host's network");
+    Ok(Starting::default())
+}
+
+fn unavailable(instance: &Instance, why: &str, hint: &str) -> Refusal {
+    let reason = format!("failed to give {} a private network: {why}", instance.service);
+    Refusal { blames_target: true, ..Refusal::new(reason, hint) }
+}
+
+fn log_failure(result: io::Result<()>) {
+    if let Err(error) = result {
+        tracing::error!(%error, "failed to update private networks");
+    }
+}
+
+/// Tries one listener of each gateway that has an alternative, and returns all listeners of those
+/// that do not answer. Servers notice a lost gateway later, and may be down themselves.
+async fn unreachable_listeners(names: &Names) -> BTreeSet<SocketAddr> {
+    let mut probes = JoinSet::new();
+    for listeners in listeners_by_gateway(names) {
+        let Some(first) = listeners.first().copied() else { continue };
+        probes.spawn(async move {
+            match timeout(CONNECT_TIMEOUT, TcpStream::connect(first)).await {
+                Ok(Ok(_)) => BTreeSet::new(),
+                _ => listeners,
+            }
+        });
+    }
+
+    let mut unreachable = BTreeSet::new();
+    while let Some(listeners) = probes.join_next().await {
+        unreachable.extend(listeners.unwrap_or_default());
+    }
+    unreachable
+}
+
+fn listeners_by_gateway(names: &Names) -> Vec<BTreeSet<SocketAddr>> {
+    let destinations = names.deployments.values().flat_map(|own| own.values());
+    let choices = destinations.flat_map(|destination| destination.ports.values());
+    let all: BTreeSet<SocketAddr> =
+        choices.filter(|addresses| addresses.len() > 1).flatten().copied().collect();
+
+    let mut gateways = Vec::new();
+    for (address, ports) in &names.gateway_ports {
+        let is_own = |listener: &SocketAddr| {
+            listener.ip() == *address && (ports.first..=ports.last).contains(&listener.port())
+        };
+        gateways.push(all.iter().copied().filter(is_own).collect());
+    }
+    gateways
+}

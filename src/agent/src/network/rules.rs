@@ -1,0 +1,192 @@
+//! The text of an agent's nftables table: `target.nft`, and the rules for the present instances.
+//! No text from a server or a pipeline enters it, only numbers and addresses. Pure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    ops::Range,
+};
+
+use super::{
+    links::{self, Link},
+    names::Resolvers,
+    record::{Network, Record},
+};
+use crate::config::{addresses::AddressRange, policy::Policy};
+use swell_values::ids::DeploymentId;
+use swell_wire::names::{AddressBook, DeploymentNames};
+
+/// Matches the destination port that follows, in TCP and UDP.
+const PORT: &str = "meta l4proto { tcp, udp } th dport";
+
+/// The inputs of the rules that stay the same while the agent runs.
+pub(super) struct Settings {
+    pub table: String,
+    /// The interface group of this agent's links.
+    pub group: u32,
+    /// The address at which others reach this target.
+    pub address: IpAddr,
+    pub flag_port: u16,
+    pub policy: Policy,
+}
+
+/// Everything that the rules depend on.
+pub(super) struct Rules<'a> {
+    pub settings: &'a Settings,
+    pub record: &'a Record,
+    pub book: &'a AddressBook,
+    pub names: &'a BTreeMap<DeploymentId, DeploymentNames>,
+    pub resolvers: &'a Resolvers,
+    pub links: &'a [Link],
+    /// The internal listeners of gateways that accept no connection.
+    pub unreachable: &'a BTreeSet<SocketAddr>,
+}
+
+impl Rules<'_> {
+    /// A script that replaces all rules. It keeps the chains, because a packet could pass between
+    /// the hooks of an old chain and a new one.
+    pub fn script(&self) -> String {
+        let Settings { table, group, .. } = self.settings;
+        let range = self.record.range;
+        let span =
+            |part: Range<u32>| format!("{}-{}", range.at(part.start), range.at(part.end - 1));
+        let mut lines = vec![
+            format!("define group = {group}"),
+            format!("define range = {}", String::from(range)),
+            format!("define host = {}", range.at(AddressRange::HOST)),
+            format!("define virtual = {}", span(AddressRange::VIRTUAL)),
+            format!("define named = {}", span(AddressRange::NAMES)),
+            format!("add table ip {table}"),
+            format!("flush table ip {table}"),
+            format!("table ip {table} {{\n{}}}", include_str!("target.nft")),
+        ];
+
+        let rules = [self.of_target(), self.of_ports(), self.of_exceptions(), self.of_names()];
+        lines.extend(rules.iter().flatten().map(|rule| format!("add rule ip {table} {rule}")));
+        lines.join("\n") + "\n"
+    }
+
+    /// Each rule, here and below, begins with the name of its chain.
+    fn of_target(&self) -> Vec<String> {
+        let Settings { address, flag_port, .. } = *self.settings;
+        let flags = self.record.range.at(AddressRange::FLAGS);
+        let mut rules =
+            vec![format!("names ip daddr {flags} tcp dport {flag_port} dnat to 127.0.0.1")];
+        for (dialed, resolver) in &self.resolvers.addresses {
+            rules.push(format!("names ip daddr {dialed} {PORT} 53 dnat to {resolver}"));
+        }
+        for link in &self.record.forwarding {
+            rules.push(format!("transit iifname \"{link}\" drop"));
+        }
+
+        rules.push(format!("own_address ip daddr {address} goto ports"));
+        if !links::is_local(self.links, address) {
+            // The target is behind NAT, so packets arrive for another address.
+            rules.push("own_address fib daddr type local goto ports".to_owned());
+        } else if !address.is_loopback() {
+            rules.push(format!("own_source snat to {address}"));
+        }
+        rules
+    }
+
+    fn of_ports(&self) -> Vec<String> {
+        let mut rules = Vec::new();
+        for network in &self.record.networks {
+            let address = network.address;
+            for (outer, inner) in &network.ports {
+                rules.push(format!("ports {PORT} {outer} dnat to {address}:{inner}"));
+            }
+            if network.deployment.pipeline.accessory().is_some() {
+                rules.push(format!("accessories ip daddr {address} goto refuse"));
+            }
+        }
+        rules
+    }
+
+    fn of_exceptions(&self) -> Vec<String> {
+        let mut rules = Vec::new();
+        // These come first, so that a broad grant does not let a pipeline call every service.
+        for (gateway, ports) in self.book.names.gateway_ports.iter().filter(|(ip, _)| ip.is_ipv4())
+        {
+            let ports = format!("{}-{}", ports.first, ports.last);
+            rules.push(format!("exceptions ip daddr {gateway} tcp dport {ports} goto refuse"));
+        }
+        for gateway in self.book.names.gateways.iter().filter(|gateway| gateway.is_ipv4()) {
+            let port = gateway.port();
+            rules.push(format!("exceptions ip daddr {} tcp dport {port} accept", gateway.ip()));
+            if !gateway.ip().is_loopback() && links::is_local(self.links, gateway.ip()) {
+                // A public name may lead to another address of this machine.
+                rules.push(format!("exceptions fib daddr type local tcp dport {port} accept"));
+            }
+        }
+
+        for Network { deployment, team, address, .. } in &self.record.networks {
+            for granted in self.settings.policy.granted_addresses(&deployment.pipeline, team) {
+                let net = granted.net;
+                let port = granted.port.map(|port| format!("{PORT} {port}")).unwrap_or_default();
+                rules.push(format!("exceptions ip saddr {address} ip daddr {net} {port} accept"));
+            }
+        }
+        rules
+    }
+
+    fn of_names(&self) -> Vec<String> {
+        let mut rules = Vec::new();
+        for (deployment, names) in self.names {
+            let callers = self.callers(deployment);
+            for (name, destination) in names {
+                let Some(dialed) = self.record.names.get(name) else { continue };
+                for (port, addresses) in &destination.ports {
+                    let call = format!("names ip daddr {dialed} {callers} {PORT} {port}");
+                    rules.extend(self.spread(&call, addresses));
+                }
+            }
+        }
+        rules
+    }
+
+    /// Spreads the connections that match `call` evenly over the reachable `addresses`, or over all
+    /// of them if none seems reachable.
+    fn spread(&self, call: &str, addresses: &[SocketAddr]) -> Vec<String> {
+        let mut usable = Vec::from_iter(addresses.iter().copied().filter(SocketAddr::is_ipv4));
+        if usable.iter().any(|address| !self.unreachable.contains(address)) {
+            usable.retain(|address| !self.unreachable.contains(address));
+        }
+
+        let mut rules = Vec::new();
+        for (place, address) in usable.iter().enumerate() {
+            let remaining = usable.len() - place;
+            let destination = self.final_destination(*address);
+            rules.push(format!("{call} numgen random mod {remaining} 0 dnat to {destination}"));
+        }
+        rules
+    }
+
+    /// The kernel translates a destination only once, so a leased port of this machine is replaced
+    /// by the instance behind it.
+    fn final_destination(&self, address: SocketAddr) -> SocketAddr {
+        if address.ip() != self.settings.address && !links::is_local(self.links, address.ip()) {
+            return address;
+        }
+        let mapped = self.links.iter().find_map(|link| link.mapped(address.port()));
+        mapped.map_or(address, SocketAddr::V4)
+    }
+
+    /// Matches the packets of the instances of `deployment`, which has at least one.
+    fn callers(&self, deployment: &DeploymentId) -> String {
+        let own = self.record.networks.iter().filter(|network| network.deployment == *deployment);
+        format!("ip saddr {}", set_of(own.map(|network| network.address.into())))
+    }
+}
+
+/// A script that replaces the addresses of the cluster's targets.
+pub(super) fn targets_script(table: &str, targets: &BTreeSet<IpAddr>) -> String {
+    // nft accepts no empty list.
+    let placeholder = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+    let all = set_of(targets.iter().copied().filter(IpAddr::is_ipv4).chain([placeholder]));
+    format!("flush set ip {table} targets\nadd element ip {table} targets {all}\n")
+}
+
+fn set_of(addresses: impl Iterator<Item = IpAddr>) -> String {
+    format!("{{ {} }}", Vec::from_iter(addresses.map(|address| address.to_string())).join(", "))
+}

@@ -1,0 +1,113 @@
+//! Tests private networks through restarts and firewall reloads, and on a machine with two agents.
+
+use std::{process::Command, time::Instant};
+
+use super::*;
+use crate::{
+    harness::{Dev, text},
+    network,
+};
+
+/// Prints whatever private networks have changed on a machine.
+const TRACES: &str = "nft list ruleset; ip -brief link | grep swell || true";
+
+#[test]
+fn traffic_and_names_outlast_the_agent_a_flush_and_a_reboot_and_nothing_stays_behind() {
+    test_images::layout("redis");
+    let site = Site::start(1);
+    test_images::import(&site, "redis");
+    let target = &site.targets["web-1"];
+    start_deploy(&site, "shop", 1, &(scout("") + REDIS));
+    wait_served(&site, "shop");
+    let works = || page(&site, "shop", "cache:6379").as_deref() == Some("open");
+
+    let users = Traffic::start(site.gateway, "web.shop.production", 1);
+    site.servers.stop("web-1");
+    assert!(works());
+    site.servers.restart("web-1");
+    site.wait_for_agents(1);
+    let dial = "import socket; socket.create_connection(('cache', 6379))";
+    site.ok(&["run", "shop", "--", "python3", "-c", dial]);
+    assert_eq!(users.stop().failures, Vec::<String>::new());
+
+    // Without its rules, the target exchanges nothing with an instance.
+    let [_, redis] = addresses_of(target, 6379);
+    assert!(connects(target, redis));
+    site.servers.pause("web-1");
+    target.shell("nft flush ruleset");
+    assert!(!connects(target, redis));
+    site.servers.resume("web-1");
+    let flushed = Instant::now();
+    site.wait_until("the rules are back", |_| works());
+    assert!(flushed.elapsed() < Duration::from_secs(10), "{:?}", flushed.elapsed());
+
+    site.servers.kill(1);
+    site.reboot("web-1");
+    site.wait_until("the service is back without a server", |_| works());
+    site.servers.restart(1);
+    site.servers.wait_ready(1);
+    site.wait_for_agents(1);
+
+    for pipeline in ["shop", "shop+cache"] {
+        site.ok(&["undeploy", pipeline, "--env=production", "--yes"]);
+    }
+    site.wait_until("no link and no rule is left", |_| target.shell(TRACES).is_empty());
+    assert_eq!(target.shell("cat /proc/sys/net/ipv4/conf/eth0/forwarding"), "0\n");
+    assert!(!fs::read_to_string("/proc/mounts").unwrap().contains(site.data().to_str().unwrap()));
+}
+
+#[test]
+fn target_routes_for_nobody_else_and_obstacles_are_named() {
+    let site = Site::start(1);
+    let target = &site.targets["web-1"];
+    start_deploy(&site, "shop", 1, &scout(""));
+    wait_served(&site, "shop");
+
+    // The router sends its packets for the neighbor through the target.
+    let neighbor = Machine::new(99);
+    let _listener = listen(&neighbor, 900);
+    let detour =
+        "ip route add default via 10.77.1.1 table 7; ip rule add iif lo to 10.77.1.99 table 7
+        echo 1 > /proc/sys/net/ipv4/conf/all/accept_local";
+    assert!(Command::new("sh").args(["-ec", detour]).status().unwrap().success());
+    let address = SocketAddr::from((neighbor.address, 900));
+    let is_routed = || TcpStream::connect_timeout(&address, Duration::from_secs(2)).is_ok();
+    assert!(!is_routed());
+    target.shell("echo 1 > /proc/sys/net/ipv4/ip_forward");
+    site.wait_until("the target routes, as its operator wants", |_| is_routed());
+
+    let hidden = scout("").replace("${address}", "127.0.0.1");
+    start_deploy(
+        &site,
+        "shop",
+        2,
+        &hidden.replace("min_healthy", "start_timeout = '10s', min_healthy"),
+    );
+    let said = why(&site, &site.ended_rollout("shop", 1));
+    assert!(said.contains("make it listen on 0.0.0.0"), "{said}");
+
+    let doctor = || target.run(|| text(&site.swell(&["doctor"]).stdout));
+    assert!(doctor().contains("no firewall seems to be in the way"), "{}", doctor());
+    target.shell(
+        "nft 'add table inet wall; add chain inet wall f { type filter hook forward priority 0; policy drop; }'",
+    );
+    assert!(doctor().contains("`inet wall` drops their packets"), "{}", doctor());
+}
+
+#[test]
+fn agents_on_loopback_share_a_machine_and_clean_up_when_they_stop() {
+    require_root();
+    test_images::layout("redis");
+    network::enter();
+    let mut dev = Dev::start(2);
+    test_images::import(&dev, "redis");
+    start_deploy(&dev, "shop", 1, &(scout("") + REDIS));
+    wait_served(&dev, "shop");
+
+    for place in ["cache:6379", "flags", "web:80"].repeat(10) {
+        assert!(reaches(&dev, "shop", place), "{place}");
+    }
+
+    dev.stop();
+    assert_eq!(text(&Command::new("sh").args(["-c", TRACES]).output().unwrap().stdout), "");
+}

@@ -1,0 +1,21 @@
+"""A web service that reports what it can reach: GET /HOST:PORT, or GET /flags."""
+import http.server, os, socket, sys, urllib.parse
+
+
+class Scout(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        url = os.environ["OFREP_ENDPOINT"] if self.path == "/flags" else "/" + self.path
+        place = urllib.parse.urlsplit(url)
+        answer = b"open"
+        try:
+            if place.port:
+                socket.create_connection((place.hostname, place.port), 3).close()
+        except OSError:
+            answer = b"closed"
+        self.send_response(200)
+        self.send_header("Content-Length", len(answer))
+        self.end_headers()
+        self.wfile.write(answer)
+
+
+http.server.ThreadingHTTPServer((sys.argv[1], 80), Scout).serve_forever()
