@@ -98,7 +98,7 @@ async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
     let token =
         secret.map(|secret| Token::find(&view, &tokens::hash(&secret))).transpose()?.flatten();
     drop(view);
-    match token.filter(|token| token.grant == *grant && !token.is_revoked) {
+    match token.filter(|token| token.grant == *grant && !token.is_revoked && !token.is_suspended) {
         Some(token) if token.expires_at.since(Timestamp(unix_ms())).0 > lifetime.0 / 2 => {}
         Some(token) if !grant.role.is_person() => {
             propose(TokenAction::Renew { token: token.id(), lifetime: Some(lifetime), why })

@@ -43,6 +43,7 @@ pub fn finish_despite_crashes(servers: &Servers, server: u64, arguments: &[&str]
     assert_says(&mut offline(servers, server, arguments), 0, "is the only one of generation");
     servers.restart(server);
     servers.wait_ready(server);
+    servers.resume_access(server);
 }
 
 #[test]
@@ -135,6 +136,39 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     client.wait_until("the new target runs it", |client| {
         !instances_below(client, &servers.data("web-2")).is_empty()
     });
+}
+
+#[test]
+fn restore_lets_nobody_back_in_until_an_administrator_has_reviewed_access() {
+    let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
+    let mut root = servers.at(1);
+    root.admin_token_file = servers.data(1).join("tokens/admin");
+    let whoami = |name: &str| {
+        let mut command = root.command();
+        command.env("SWELL_TOKEN", root.create_token(&[name, "--role", "admin"])).arg("whoami");
+        command
+    };
+    let [mut fired, mut on_call, mut other] = ["eve", "olga", "bob"].map(whoami);
+    root.ok(&["backup", "keygen", "key"]);
+    root.ok(&["backup", "create", "backup", "--to", "key.pub"]);
+    root.ok(&["token", "revoke", "eve"]);
+
+    servers.empty(1);
+    let restore = ["backup", "restore", "backup", "--key", "key", "--yes"];
+    assert_says(&mut offline(&servers, 1, &restore), 0, "is the only one");
+    servers.restart(1);
+    servers.wait_ready(1);
+    assert_says(&mut fired, 8, "is suspended, because the cluster was restored");
+    assert_says(root.command().arg("doctor"), 1, "swell cluster resume-access");
+
+    root.ok(&["token", "renew", "olga"]);
+    assert_says(&mut on_call, 0, "admin:olga");
+    assert_says(&mut other, 8, "is suspended");
+
+    root.ok(&["token", "revoke", "eve"]);
+    root.ok(&["cluster", "resume-access", "--yes"]);
+    assert_says(&mut other, 0, "admin:bob");
+    assert_says(&mut fired, 8, "was revoked");
 }
 
 #[test]

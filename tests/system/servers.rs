@@ -414,6 +414,16 @@ impl Servers {
         });
     }
 
+    /// Ends the suspension of tokens after a restore, as root on `server` would.
+    pub fn resume_access(&self, server: u64) {
+        let mut root = self.at(server);
+        root.admin_token_file = self.data(server).join("tokens/admin");
+        root.wait_until("access is resumed", |root| {
+            root.admin_token_file.exists()
+                && root.swell(&["cluster", "resume-access", "--yes"]).status.success()
+        });
+    }
+
     /// Waits for a condition, with a deadline.
     #[track_caller]
     pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {

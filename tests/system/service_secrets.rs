@@ -278,6 +278,7 @@ fn secret_reaches_twenty_targets_in_waves_and_back_survives_a_reboot_and_is_in_n
     assert!(restored.status.success(), "{}", text(&restored.stderr));
     servers.spawn(4, servers.server_command(4));
     servers.wait_ready(4);
+    servers.resume_access(4);
     assert_eq!(servers.at(4).ok(&["secret", "reveal", "db", "2"]), PASSWORDS[1]);
     servers.kill(4);
     unpack_databases(&client.data());

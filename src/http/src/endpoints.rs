@@ -129,6 +129,7 @@ pub fn documented() -> Vec<Documented> {
         of(SITE, routes!(backup::status)),
         on(RequestClass::Transfer, ADMIN, routes!(backup::create)),
         of(ADMIN, routes!(backup::export_seal_key)),
+        of(ADMIN, routes!(backup::resume_access)),
         on(RequestClass::Watch, may(P::UseOwnAccount, On::Filtered), routes!(events::events)),
         of(READ, routes!(why::get)),
         of(FILTERED, routes!(overview::get)),

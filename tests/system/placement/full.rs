@@ -180,6 +180,7 @@ fn restore(servers: &Servers) {
     assert!(output.status.success(), "{}", text(&output.stderr));
     servers.restart(1);
     servers.wait_ready(1);
+    servers.resume_access(1);
     servers.at(1).wait_for_agents(3);
     servers.at(1).wait_until("the deployment attaches", |client| {
         client.get("/v1/deployments?pipeline=store")["items"][0]["detached"].is_null()

@@ -52,6 +52,12 @@ pub enum ClusterCommand {
     },
     /// Makes a stopped, surviving server the only one, after the majority was permanently lost
     Recover(recover::RecoverArgs),
+    /// Accepts sign-ins and earlier tokens again after a restore or a recovery
+    ResumeAccess {
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Manages the key that encrypts the secrets in the cluster's state
     #[command(subcommand)]
     SealKey(backup::SealKeyCommand),
@@ -77,6 +83,7 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<Exit> {
             members::raise_feature_level(context, level).await
         }
         ClusterCommand::Recover(args) => recover::run(context, None, args).await,
+        ClusterCommand::ResumeAccess { yes } => recover::resume_access(context, yes).await,
         ClusterCommand::SealKey(command) => backup::seal_key(context, command).await,
     }
 }

@@ -2,6 +2,7 @@
 //! They explain the consequences and ask for confirmation first.
 
 use serde_json::json;
+use swell_client::api;
 
 use super::choose;
 use crate::{
@@ -14,12 +15,16 @@ use crate::{
 
 const OF_RESTORE: &str = "
   - the cluster forgets all that happened later: pushes, builds, secrets, tokens
-  - later revocations are undone: revoke those tokens and secrets again
+  - later revocations are undone: revoke those tokens, grants and secrets again
   - machines that joined later keep running, but must join again
   - logs of builds are gone, and artifacts that neither ran nor could be rolled back to";
 
 const OF_RECOVERY: &str = "
   - all that this server's log holds is kept; what only the others received is lost";
+
+const OF_RESUMING: &str = "about to accept sign-ins and earlier tokens again
+  - whoever lost access in the history that the cluster has forgotten gets it back
+  - first check `swell token ls`, `swell grant ls`, `swell sso show` and the protections";
 
 /// Options of `swell cluster recover`
 #[derive(Debug, clap::Args)]
@@ -49,6 +54,7 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
         "{verb} the cluster in {} as of {} (term {}, log index {})
   - this server becomes the only one, under a new id and in a new generation
   - the former servers ({ids}) are refused from then on; make sure that they stay down, or there are two clusters{consequences}
+  - sign-ins and people's tokens are suspended until `swell cluster resume-access`; root on this server gets a new token
   - open rollouts end; targets keep what they run, and `swell status` lists the differences
   - the fleet follows once it reaches this server at an address that it knows: {addresses}",
         data.display(),
@@ -84,6 +90,17 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
     context
         .output
         .progress("start it with `swell server`, then let others join on empty directories: `swell cluster token --role server`");
+    Ok(Exit::Done)
+}
+
+/// Runs `swell cluster resume-access`.
+pub async fn resume_access(context: &Context, yes: bool) -> Result<Exit> {
+    let client = context.client()?;
+    context.output.progress(OF_RESUMING);
+    choose::confirm("resume access", yes)?;
+
+    client.send(api::resume_access()).await?;
+    context.output.result(&json!({ "resumed": true }), || "resumed access\n".to_owned())?;
     Ok(Exit::Done)
 }
 

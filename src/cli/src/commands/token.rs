@@ -35,7 +35,7 @@ pub enum TokenCommand {
         #[arg(long, short = 'n', default_value_t = LIST_MAX, value_name = "N")]
         limit: usize,
     },
-    /// Extends the lifetime of tokens, even expired ones; their secrets stay the same
+    /// Extends the lifetime of tokens, even expired or suspended ones; their secrets stay the same
     Renew {
         #[command(flatten)]
         change: ChangeArgs,
@@ -93,7 +93,7 @@ pub struct Selection {
     #[arg(long, value_name = "ROLE")]
     pub role: Option<Role>,
     /// Select only tokens in this state; a token counts as expiring during its last 14 days
-    #[arg(long, value_name = "STATE", value_parser = ["active", "expiring", "expired", "revoked"])]
+    #[arg(long, value_name = "STATE", value_parser = ["active", "expiring", "expired", "suspended", "revoked"])]
     pub state: Option<String>,
 }
 

@@ -75,6 +75,7 @@ pub fn fine(seen: &Seen) -> Reply {
             json!({ "number": 1, "hash": DIGEST, "certificate": "PEM\n" })
         }
         (_, ["v1", "cluster", "signing-key"]) => json!({ "public_key": "PEM\n" }),
+        (_, ["v1", "cluster", "resume-access"]) => json!({}),
         (_, ["v1", "cluster", "seal-key"]) => json!({ "seal_key": "00" }),
         ("GET", ["v1", "people"]) => one("ada"),
         (_, ["v1", "identity-provider" | "logins" | "people", ..]) => json!({}),
@@ -373,6 +374,7 @@ const RUNS: &[&[&str]] = &[
     &["cluster", "raise-feature-level", "2"],
     &["cluster", "status"],
     &["cluster", "recover", "--yes"],
+    &["cluster", "resume-access", "--yes"],
     &["cluster", "seal-key", "export", "@/new"],
     &["backup", "keygen", "@/new"],
     &["backup", "create", "@/new", "--to", "@/key.pub"],

@@ -36,6 +36,11 @@ pub fn create_backup(body: &NewBackup) -> Request<Download> {
     Request::post("/v1/backup", &[]).json(body)
 }
 
+/// Accepts sign-ins and earlier tokens again after a restore.
+pub fn resume_access() -> Request<IgnoredAny> {
+    Request::post("/v1/cluster/resume-access", &[])
+}
+
 /// Shows the state of the cluster.
 pub fn get_cluster() -> Request<ClusterView> {
     Request::get("/v1/cluster", &[])

@@ -85,7 +85,10 @@ pub async fn prove(
         Finding::Unknown
             | Finding::Denied(
                 _,
-                Denial::TokenExpired | Denial::CertificateExpired | Denial::AccessEnded
+                Denial::TokenExpired
+                    | Denial::CertificateExpired
+                    | Denial::AccessEnded
+                    | Denial::TokenSuspended
             )
     ) {
         // The token may have just been created or renewed on another server. The future is boxed
@@ -156,6 +159,12 @@ fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
             "unauthorized",
             "is suspended, because the identity provider no longer confirms its holder",
             "sign in through the provider, in the dashboard or with `swell login`",
+        ),
+        (Denial::TokenSuspended, _) => (
+            "unauthorized",
+            "is suspended, because the cluster was restored",
+            "an administrator reviews access with the token in a server's data directory \
+             (`tokens/admin`), and then runs `swell cluster resume-access`",
         ),
         (Denial::TokenRevoked, _) => ("unauthorized", "was revoked", replace),
         (Denial::TokenExpired, _) => ("unauthorized", "has expired", renew.as_str()),

@@ -1,5 +1,5 @@
-//! `/v1/backup` and `/v1/cluster/seal-key`: everything needed to restore the cluster after its
-//! servers are lost.
+//! `/v1/backup`, `/v1/cluster/seal-key` and `/v1/cluster/resume-access`: everything needed to
+//! restore the cluster after its servers are lost.
 
 use axum::{
     Json,
@@ -8,10 +8,15 @@ use axum::{
 };
 use hyper::{StatusCode, header::CONTENT_TYPE};
 
-use crate::{app::App, auth::caller::Caller, input::Body, problem::Problem};
+use crate::{
+    app::App,
+    auth::caller::Caller,
+    input::{Body, Guards},
+    problem::Problem,
+};
 use swell_api::cluster::{BackupStatusView, NewBackup, SealKeyView};
 use swell_backup::{BackupError, Backups, Recipients};
-use swell_records::backup::BackupStatus;
+use swell_records::{backup::BackupStatus, restore::RestoreAction};
 
 /// Shows when the cluster was last backed up.
 #[utoipa::path(
@@ -53,6 +58,20 @@ pub async fn export_seal_key(
     Caller(by): Caller,
 ) -> Result<Json<SealKeyView>, Problem> {
     Ok(Json(SealKeyView { seal_key: backups(&app)?.export_seal_key(by).await.map_err(problem)? }))
+}
+
+/// Accepts sign-ins and earlier tokens again after a restore or a recovery.
+#[utoipa::path(
+    post, path = "/v1/cluster/resume-access", operation_id = "resumeAccess", tag = "cluster",
+    responses((status = NO_CONTENT)),
+)]
+pub async fn resume_access(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+) -> Result<StatusCode, Problem> {
+    app.propose(caller, guards, RestoreAction::ResumeAccess).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 fn backups(app: &App) -> Result<&Backups, Problem> {

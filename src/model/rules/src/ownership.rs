@@ -10,7 +10,6 @@ use swell_records::{
     pipeline::{AllowedSources, Pipeline, Source},
     rejection::{Rejection, RuleError},
     release::Release,
-    rollout::deployments_with_accessories,
     tables::{ReadTables, Record, Scan, Tables, TablesError, key},
     team::{Grant, GrantByScope, Owned, Ownership, Scope, Team, TeamRejection},
     token::grant::joined,
@@ -84,11 +83,16 @@ pub fn implied_team<T: ReadTables>(
     Ok(allowed.pop_first().or(joined_team).cloned().unwrap_or_default())
 }
 
-/// Whether the fleet runs a pipeline that a restored state lacks, and whose team is thus unknown.
-pub(crate) fn is_lost<T: ReadTables>(tables: &T, name: &PipelineName) -> Result<bool, TablesError> {
-    Ok(tables.get::<Ownership>(&Owned::Pipeline(name.owner()).key())?.is_none()
-        && !deployments_with_accessories(tables, name)?.is_empty()
-        && !tables.scan::<Team>(&Scan::all(), 1)?.is_empty())
+/// Hides a pipeline that the fleet runs and a restored state lacks, because its team is unknown.
+pub(crate) fn reserve_lost<T: Tables>(
+    tables: &mut T,
+    name: &PipelineName,
+) -> Result<(), TablesError> {
+    let owned = Owned::Pipeline(name.owner());
+    if tables.get::<Ownership>(&owned.key())?.is_some() {
+        return Ok(());
+    }
+    tables.put(&Ownership { owned, team: None })
 }
 
 /// Rejects a pipeline whose team may not use `environment`.
@@ -181,10 +185,25 @@ pub(crate) fn claim<T: Tables>(
     claimant: Option<&TeamName>,
 ) -> Result<(), RuleError> {
     let team = Some(team(tables, &claimant.cloned().unwrap_or_default())?.name);
-    if tables.get::<Ownership>(&owned.key())?.is_some_and(|former| former.team != team) {
-        return Err(TeamRejection::NameTaken(owned.subject()).into());
+    match tables.get::<Ownership>(&owned.key())?.map(|former| former.team) {
+        Some(None) => Err(TeamRejection::NameWithoutTeam(owned.subject()).into()),
+        Some(former) if former != team => Err(TeamRejection::NameTaken(owned.subject()).into()),
+        _ => Ok(tables.put(&Ownership { owned, team })?),
     }
-    Ok(tables.put(&Ownership { owned, team })?)
+}
+
+/// Lets an administrator use a name without a team, unless the site has teams to choose from.
+pub(crate) fn adopt<T: Tables>(
+    context: &mut Context<'_, T>,
+    owned: Owned,
+) -> Result<(), TablesError> {
+    if owned.team(context.tables)?.is_none()
+        && !Team::are_several(context.tables)?
+        && Rights::load(context.tables, &context.principal)?.is_administrator()
+    {
+        context.tables.put(&Ownership { owned, team: Some(TeamName::default()) })?;
+    }
+    Ok(())
 }
 
 /// Gives the new name of something to the team of its former name.

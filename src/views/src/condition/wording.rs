@@ -131,6 +131,11 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
             "check the leader's disk, and run `swell cluster transfer-leader`",
         )
         .detail("no new or lagging server can catch up from it"),
+        Cause::AccessSuspended => Wording::new(
+            "Sign-ins and earlier tokens are suspended since the cluster was restored",
+            "repeat the revocations that `swell token ls` and `swell grant ls` lack, then run \
+             `swell cluster resume-access`",
+        ),
         Cause::StoreFull => Wording::new(
             "The servers have too little disk space for builds",
             "free or add space; `swell cluster status` shows each server's disk",

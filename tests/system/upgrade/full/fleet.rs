@@ -237,6 +237,7 @@ fn restore_first_backup(site: &Site) {
 
     site.servers.upgrade(1);
     site.servers.wait_ready(1);
+    site.servers.resume_access(1);
     site.client().wait_for_agents(3);
 }
 

@@ -29,6 +29,8 @@ pub enum ConditionKind {
     FirstDeployFailed,
     /// After a restore, the cluster does not manage a deployment yet.
     Detached,
+    /// After a restore, sign-ins and earlier tokens are refused.
+    AccessSuspended,
     /// A gateway is not connected.
     GatewayLost,
     /// The agents of some targets are not connected.
@@ -83,6 +85,7 @@ impl ConditionKind {
         Self::InstancesFailing,
         Self::FirstDeployFailed,
         Self::Detached,
+        Self::AccessSuspended,
         Self::GatewayLost,
         Self::TargetsUnreachable,
         Self::DiskFull,
@@ -117,6 +120,7 @@ impl ConditionKind {
             Self::InstancesFailing => "instances-failing",
             Self::FirstDeployFailed => "first-deploy-failed",
             Self::Detached => "detached",
+            Self::AccessSuspended => "access-suspended",
             Self::GatewayLost => "gateway-lost",
             Self::TargetsUnreachable => "targets-unreachable",
             Self::DiskFull => "disk-full",

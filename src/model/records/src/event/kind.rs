@@ -68,6 +68,8 @@ names! {
     /// A restore or a recovery began a new generation of the cluster, which agents and gateways now
     /// follow.
     ClusterGenerationBegun => "cluster.generation-begun",
+    /// After a restore, an administrator let people sign in and use their earlier tokens again.
+    ClusterAccessResumed => "cluster.access-resumed",
     /// An administrator exported the key that encrypts the cluster's secrets.
     ClusterSealKeyExported => "cluster.seal-key-exported",
     /// A server began to write a backup.

@@ -20,6 +20,8 @@ pub enum SignInRejection {
     NoAllowedGroup,
     #[error("you are signed in with a token, and not through the identity provider")]
     NotSignIn,
+    #[error("signing in is suspended, because the cluster was restored")]
+    Suspended,
 }
 
 impl SignInRejection {
@@ -39,6 +41,7 @@ impl SignInRejection {
                 format!("an administrator frees the name with `swell token revoke {name} --all`")
             }
             Self::NoAllowedGroup => "ask an administrator which group you need".into(),
+            Self::Suspended => "ask an administrator for `swell cluster resume-access`".into(),
             Self::NotSignIn => "sign out, and then use single sign-on".into(),
         }
     }

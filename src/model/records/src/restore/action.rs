@@ -26,6 +26,9 @@ pub enum RestoreAction {
     /// Attaches a deployment, unless the fleet differs from the state. Emits
     /// `environment.pipeline-attached`. Proposed by the leader.
     Attach { deployment: DeploymentId },
+    /// Accepts sign-ins again, and the tokens that `Begin` suspended. Emits
+    /// `cluster.access-resumed`, unless access was not suspended.
+    ResumeAccess,
 }
 
 /// Whether the first deploy after a restore runs its `before` task.

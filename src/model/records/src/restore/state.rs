@@ -26,6 +26,9 @@ pub struct Restore {
     pub first_release: u64,
     /// Runs of tasks with lower numbers were created before the restore.
     pub first_task: u64,
+    /// Whether sign-ins and earlier tokens are refused, until an administrator has reviewed them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_access_suspended: bool,
     /// The log index of the record's last change.
     pub revision: u64,
 }
@@ -37,6 +40,11 @@ impl Restore {
     /// When state cannot be read.
     pub fn load<T: ReadTables>(tables: &T) -> Result<Option<Self>, TablesError> {
         tables.get(&Key::all())
+    }
+
+    /// Whether the last restore still suspends access.
+    pub fn suspends_access<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
+        Ok(Self::load(tables)?.is_some_and(|restore| restore.is_access_suspended))
     }
 
     /// The first release number from `next` on that the lost history cannot have used.

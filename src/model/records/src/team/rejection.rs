@@ -24,6 +24,8 @@ pub enum TeamRejection {
     ForeignRepository { team: TeamName, repository: RepositoryName },
     #[error("the name of {0} is taken by another team")]
     NameTaken(Subject),
+    #[error("the name of {0} is reserved for a team that was removed, or that a restore has lost")]
+    NameWithoutTeam(Subject),
     #[error("{0} already leads to something that you do not manage")]
     HostTaken(String),
     #[error("you could create this in more than one team")]
@@ -55,7 +57,10 @@ impl TeamRejection {
             | Self::SourceNotAllowed { .. }
             | Self::QueryNotAllowed(_)
             | Self::ForeignRepository { .. } => "team_not_allowed",
-            Self::NameTaken(_) | Self::HostTaken(_) | Self::ServiceAccountExists(_) => "exists",
+            Self::NameTaken(_)
+            | Self::NameWithoutTeam(_)
+            | Self::HostTaken(_)
+            | Self::ServiceAccountExists(_) => "exists",
             Self::TeamNeeded | Self::TooMany { .. } | Self::NotListed { .. } => "invalid",
             Self::NotEmpty { .. } | Self::DefaultTeam | Self::LastOwner(_) => "needed",
             Self::NoGrant { .. } | Self::NoServiceAccount(_) => "not_found",
@@ -84,6 +89,9 @@ impl TeamRejection {
             }
             Self::NameTaken(_) => {
                 "choose another name, or ask an administrator for `swell team transfer`".into()
+            }
+            Self::NameWithoutTeam(_) => {
+                "an administrator can give it to a team with `swell team transfer`".into()
             }
             Self::HostTaken(_) => "choose another host, or ask an administrator".into(),
             Self::TeamNeeded => "name one with `--team`; `swell team ls` lists them".into(),

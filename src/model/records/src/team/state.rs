@@ -85,7 +85,7 @@ impl Owned {
     }
 
     /// The team that has this name. A name without a record belongs to the default team. None if
-    /// the name's team was removed.
+    /// the name's team was removed or is unknown.
     pub fn team<T: ReadTables>(&self, tables: &T) -> Result<Option<TeamName>, TablesError> {
         let key = match self {
             Self::Pipeline(name) => Self::Pipeline(name.owner()).key(),
@@ -101,7 +101,7 @@ impl Owned {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ownership {
     pub owned: Owned,
-    /// None after the team was removed.
+    /// None if the team was removed, or if a restore has lost the pipeline.
     pub team: Option<TeamName>,
 }
 

@@ -13,7 +13,7 @@ pub enum TokenAction {
     /// tokens that expired or were revoked long ago.
     Create { hash: Digest, grant: Box<Grant>, lifetime: Millis, why: Option<String> },
     /// Sets a token to expire after `lifetime` from now, even if it has already expired. Emits
-    /// `token.renewed`. Rejected if the token is revoked.
+    /// `token.renewed`. Ends a suspension. Rejected if the token is revoked.
     Renew {
         token: TokenId,
         /// The new lifetime. None reuses the lifetime from the token's creation or last renewal.
@@ -44,6 +44,8 @@ pub enum Denial {
     UnknownToken,
     TokenExpired,
     TokenRevoked,
+    /// The token is from before a restore.
+    TokenSuspended,
     /// The identity provider does not vouch for the token's holder.
     AccessEnded,
     /// A join token has no use left.
@@ -70,6 +72,7 @@ impl Denial {
             Denial::UnknownToken => "unknown-token",
             Denial::TokenExpired => "token-expired",
             Denial::TokenRevoked => "token-revoked",
+            Denial::TokenSuspended => "token-suspended",
             Denial::AccessEnded => "access-ended",
             Denial::TokenUsedUp => "token-used-up",
             Denial::UnknownCertificate => "unknown-certificate",

@@ -43,6 +43,9 @@ pub struct Token {
     /// The cluster's uptime at which the token's lifetime is over.
     pub expires_at_uptime: Millis,
     pub is_revoked: bool,
+    /// Whether the token is refused after a restore, because it may have been revoked since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspended: bool,
     #[serde(default, skip_serializing_if = "EndedSessions::is_empty")]
     pub ended_sessions: EndedSessions,
 }
@@ -55,6 +58,8 @@ pub enum TokenState {
     /// The token is valid, but expires within [`EXPIRY_WARNING`].
     Expiring,
     Expired,
+    /// The token is from before a restore, and no administrator has resumed access yet.
+    Suspended,
     Revoked,
 }
 
@@ -83,6 +88,7 @@ impl Token {
         match self.expires_at.since(now) {
             _ if self.is_revoked => TokenState::Revoked,
             Millis(0) => TokenState::Expired,
+            _ if self.is_suspended => TokenState::Suspended,
             // Warn only about secrets. Keys renew themselves, and join tokens are meant to be
             // short-lived.
             left if left <= EXPIRY_WARNING && self.credential == Credential::Secret => {
@@ -110,6 +116,7 @@ impl Token {
         match self.state(now) {
             TokenState::Active | TokenState::Expiring => None,
             TokenState::Expired => Some(Denial::TokenExpired),
+            TokenState::Suspended => Some(Denial::TokenSuspended),
             TokenState::Revoked => Some(Denial::TokenRevoked),
         }
     }

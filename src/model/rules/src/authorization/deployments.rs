@@ -35,14 +35,14 @@ impl<T: ReadTables> Proposer<'_, T> {
     ) -> Checked {
         self.may(permission, &Resource::deployment(environment, pipeline))?;
 
-        // What a restore has lost may have been protected, or another team's.
+        // An environment that a restore has lost may have been protected.
         if self.tables.get::<Environment>(&key(environment.as_str()))?.is_none() {
             return match self.tables.get::<Deployment>(&deployment_key(environment, pipeline))? {
                 Some(_) => self.administers(),
                 None => Err(Rejection::NotFound(Subject::Environment(environment.clone())).into()),
             };
         }
-        if ownership::is_lost(self.tables, pipeline)? { self.administers() } else { Ok(()) }
+        Ok(())
     }
 
     pub(super) fn environment(&self, action: &EnvironmentAction) -> Checked {

@@ -75,9 +75,10 @@ impl<T: ReadTables> Proposer<'_, T> {
             RestoreAction::SurveyTarget { .. } | RestoreAction::SurveyGateway { .. } => {
                 self.reports()
             }
-            RestoreAction::Begin | RestoreAction::ForgetReports | RestoreAction::Attach { .. } => {
-                self.administers()
-            }
+            RestoreAction::Begin
+            | RestoreAction::ResumeAccess
+            | RestoreAction::ForgetReports
+            | RestoreAction::Attach { .. } => self.administers(),
         }
     }
 

@@ -50,12 +50,9 @@ impl<T: ReadTables> Proposer<'_, T> {
 
     pub(super) fn pipeline(&self, action: &PipelineAction) -> Checked {
         match action {
-            PipelineAction::Create { name, source, team, .. } => {
+            PipelineAction::Create { source, team, .. } => {
                 let team = team.clone().unwrap_or_default();
                 self.may(Permission::Create, &Resource::Team(team.clone()))?;
-                if ownership::is_lost(self.tables, name)? {
-                    return self.administers();
-                }
                 self.may_build_from(&ownership::team(self.tables, &team)?, source)
             }
             PipelineAction::Edit { name, edit } => self.edit(name, edit),

@@ -12,6 +12,7 @@ use swell_records::{
     rejection::Rejection,
     release::{Release, release_key},
     repository::RepositoryAction,
+    restore::{HeldRelease, Inventory, RestoreAction},
     rollout::{Purpose, RolloutAction},
     tables::key,
     team::{Allowance, Grant, Owned, Scope, TeamAction, TeamRole},
@@ -19,7 +20,7 @@ use swell_records::{
 };
 use swell_values::{
     digest::Digest,
-    ids::{ReleaseId, TokenId},
+    ids::{DeploymentId, ReleaseId, TokenId},
     principal::{Principal, Role},
     subject::Subject,
     testing::name,
@@ -370,4 +371,52 @@ fn release_keeps_the_team_that_it_was_built_for_whatever_its_file_claims() {
         let release: Release = world.get(release_key(&id));
         assert!(release.file.service.values().all(|service| service.team.as_str() == team));
     }
+}
+
+/// Restores the state, and lets a target report the pipeline `blog`, which the state lacks.
+fn lose_blog(world: &mut World) {
+    let held = HeldRelease {
+        release: name("blog@1"),
+        artifact: Digest::default(),
+        flags: None,
+        secrets: [].into(),
+        services: [].into(),
+    };
+    let id = DeploymentId::new(&name("blog"), &name("production"));
+    let inventory = Inventory { deployments: [(id, held)].into(), last_rollout: 0 };
+    admin(world, RestoreAction::Begin);
+    admin(world, RestoreAction::SurveyTarget { target: 0, inventory });
+}
+
+fn default_team_sees_blog(world: &World) -> bool {
+    let rights = Rights::load(&world.tables, &Principal::new(Role::Developer, "ada")).unwrap();
+    rights.visible(&world.tables).unwrap().pipeline(&name("blog"))
+}
+
+#[test]
+fn pipeline_that_a_restore_lost_is_hidden_until_it_is_given_to_a_team() {
+    let mut world = world();
+    lose_blog(&mut world);
+    assert!(!default_team_sees_blog(&world));
+
+    let create = pipeline("blog", "pay", hosted("pay"));
+    assert_eq!(asks(&mut world, "paula", create.clone()), "exists");
+    admin(
+        &mut world,
+        TeamAction::Transfer { owned: Owned::Pipeline(name("blog")), to: name("pay") },
+    );
+    assert_eq!(asks(&mut world, "paula", create), "ok");
+    assert!(!default_team_sees_blog(&world));
+}
+
+#[test]
+fn without_teams_an_administrator_creates_a_lost_pipeline_again() {
+    let (mut world, _) = World::with_fleet(1, FILE);
+    lose_blog(&mut world);
+    assert!(!default_team_sees_blog(&world), "the backup may be older than the first team");
+
+    let create = pipeline("blog", "default", Source::Remote("https://git.example/blog".into()));
+    assert_eq!(world.refused(create.clone()), "exists");
+    admin(&mut world, create);
+    assert!(default_team_sees_blog(&world));
 }

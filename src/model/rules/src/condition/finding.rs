@@ -64,6 +64,7 @@ pub enum Cause {
     AwaitsUpgrade(Vec<String>),
     SnapshotDamaged,
     StoreFull,
+    AccessSuspended,
     RepositoryDamaged(RepositoryName),
     ActorFailing(ActorFailure),
     BackupFailed {

@@ -12,6 +12,7 @@ use swell_records::{
     fleet::{RegisteredGateway, connected, cordoned_of, existing_of, outdated::OutdatedMachines},
     health::TargetHealth,
     repository::Bundle,
+    restore::Restore,
     rollout::{Deployment, TargetSample},
     server::{Server, Servers},
     tables::{ReadTables, Record as _, Scan, TablesError},
@@ -64,6 +65,9 @@ pub fn find_in_state<T: ReadTables>(
         }
     }
 
+    if Restore::suspends_access(tables)? {
+        found.push(Finding::of_cluster(ConditionKind::AccessSuspended, Cause::AccessSuspended));
+    }
     if Cluster::load(tables)?.content_level == Level::High {
         found.push(Finding::of_cluster(ConditionKind::StoreFull, Cause::StoreFull));
     }

@@ -7,6 +7,7 @@ use swell_records::{
         SignInRejection,
     },
     rejection::{Rejection, RuleError},
+    restore::Restore,
     tables::{Record as _, Tables},
     team::{Grant, Grantee},
     token::{BrowserSession, Credential, Token},
@@ -51,6 +52,10 @@ fn sign_in<T: Tables>(
     refresh_token: Option<Vec<u8>>,
     token: Digest,
 ) -> Result<Subject, RuleError> {
+    if Restore::suspends_access(context.tables)? {
+        return Err(SignInRejection::Suspended.into());
+    }
+
     let provider = IdentityProvider::get(context.tables)?
         .filter(|provider| provider.issuer == claims.issuer)
         .ok_or(SignInRejection::Outdated)?;

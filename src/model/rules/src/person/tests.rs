@@ -209,10 +209,15 @@ fn state_stays_bounded_and_no_ended_session_returns() {
 }
 
 #[test]
-fn restore_ends_every_session_and_keeps_tokens() {
+fn restore_ends_every_session_and_suspends_tokens() {
     let mut world = signed_in();
     let session = BrowserSession { begun_at: lin(&world).confirmed_at, key: OTHER };
     world.ok(RestoreAction::Begin);
+    assert_eq!(role(&world, PERSONAL, 0), None);
+    assert_eq!(world.refused(sign_in(claims(), OTHER)), "sign_in_refused");
+
+    world.ok(RestoreAction::ResumeAccess);
+    world.ok(sign_in(claims(), OTHER));
     assert_eq!(
         [SIGN_IN, PERSONAL].map(|hash| role(&world, hash, 0)),
         [None, Some(Role::Developer)]

@@ -43,6 +43,7 @@ pub(crate) fn apply<T: Tables>(
 ) -> Result<Subject, RuleError> {
     match action {
         PipelineAction::Create { name, source, file, concurrency, supersede, retention, team } => {
+            ownership::adopt(context, Owned::Pipeline(name.clone()))?;
             ownership::claim(context.tables, Owned::Pipeline(name.clone()), team.as_ref())?;
             let draft = Pipeline {
                 name: name.clone(),

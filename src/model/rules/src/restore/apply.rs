@@ -3,7 +3,7 @@
 use swell_records::{rejection::RuleError, restore::RestoreAction, tables::Tables};
 use swell_values::subject::Subject;
 
-use super::{begin, survey};
+use super::{access, begin, survey};
 use crate::{context::Context, detachment::attach};
 
 pub(crate) fn apply<T: Tables>(
@@ -19,6 +19,7 @@ pub(crate) fn apply<T: Tables>(
         RestoreAction::SurveyGateway { sightings, finished } => {
             survey::gateway(context, sightings, finished.as_ref())?
         }
+        RestoreAction::ResumeAccess => access::resume(context)?,
         RestoreAction::Attach { deployment } => attach::if_unchanged(context, deployment)?,
     }
     Ok(Subject::Cluster)

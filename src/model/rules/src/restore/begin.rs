@@ -33,6 +33,7 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
     }
     crate::domain::restored::begin(context.tables)?;
     crate::person::sign_ins::end_after_restore(context)?;
+    super::access::suspend(context.tables)?;
     delete_first::<Presence, T>(context.tables, SCAN_RECORDS_MAX)?;
 
     context.cluster.next_rollout = number_past(context.cluster.next_rollout);
@@ -49,6 +50,7 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
             .collect(),
         first_release: number_past(highest_release(context.tables)?),
         first_task: context.cluster.last_task + 1,
+        is_access_suspended: true,
         revision: context.index,
     };
     Ok(context.tables.put(&restore)?)

@@ -5,10 +5,12 @@
 //! that a target to which it assigns nothing *keeps* what it ran before the restore.
 //!
 //! - `begin`: detaches all deployments
+//! - `access`: suspends tokens and sign-ins until an administrator has reviewed them
 //! - `survey`: what agents and gateways say that they have, and how it is recorded
 //!
 //! The module `detachment` has the rules that hold until a deployment is attached again.
 
+mod access;
 pub(crate) mod apply;
 mod begin;
 mod survey;

@@ -189,6 +189,7 @@ fn discover<T: Tables>(
         context.tables.delete::<ReleaseNumbers>(&name)?;
     }
 
+    crate::ownership::reserve_lost(context.tables, &id.pipeline)?;
     detach(context, &mut deployment, Detachment::default())?;
     Ok(deployment)
 }

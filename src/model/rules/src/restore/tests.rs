@@ -173,7 +173,7 @@ fn unknown_pipeline_in_an_unknown_environment_is_kept_until_it_is_undeployed() {
     let mut undeploy =
         world.command(EnvironmentAction::Undeploy { name: name("staging"), pipeline, why: None });
     undeploy.principal.role = Role::Developer;
-    assert_eq!(world.propose(undeploy.clone()).unwrap_err().code(), "forbidden");
+    assert_eq!(world.propose(undeploy.clone()).unwrap_err().code(), "not_found");
     undeploy.principal.role = Role::Admin;
     world.propose(undeploy).unwrap();
     assert_eq!(kept(&world, 0), []);

@@ -68,7 +68,7 @@ pub(crate) fn apply<T: Tables>(
                 return Err(IdentityRejection::FormerAuthority(*token).into());
             }
             let lifetime = checked_lifetime(lifetime.unwrap_or(before.lifetime))?;
-            let renewed = extend(context, before, lifetime)?;
+            let renewed = extend(context, Token { is_suspended: false, ..before }, lifetime)?;
             event(context, &renewed, EventKind::TokenRenewed).why_given(why.as_ref());
             Ok(Subject::Token(*token))
         }
@@ -160,6 +160,7 @@ pub(crate) fn insert<T: Tables>(
         expires_at: context.wall.plus(lifetime),
         expires_at_uptime: Millis(context.cluster.clock.uptime.0 + lifetime.0),
         is_revoked: false,
+        is_suspended: false,
         ended_sessions: Default::default(),
     };
 

@@ -65,6 +65,7 @@ impl Proof {
 
         let denial = match (&token.credential, usage) {
             _ if token.is_revoked && is_enforced(Check::Revocation) => Some(Denial::TokenRevoked),
+            _ if token.is_suspended => Some(Denial::TokenSuspended),
             _ if !has_access => Some(Denial::AccessEnded),
             (Credential::Join { .. }, Usage::Join) | (Credential::Key, Usage::Renewal) => None,
             (Credential::Key, Usage::Other) if !is_enforced(Check::KeyUptime) => token.denial(now),
