@@ -421,7 +421,7 @@ impl Deployment {
                 state,
                 restarts: 0,
                 has_data: false,
-                fails_probe: false,
+                fails_probe: false, warnings: Vec::new(),
             }));
         }
 

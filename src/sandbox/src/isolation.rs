@@ -67,6 +67,7 @@ pub fn probe() -> IsolationReport {
         port_rules(),
         volumes(),
         overlay(),
+process_namespaces(), writable_layers(),
     ];
 
     let failed = checks.iter().find(|check| check.required && !check.ok);
@@ -119,6 +120,24 @@ fn user_namespaces() -> Check {
         "user, mount, pid and network namespaces can be made",
         fix,
     )
+}
+
+fn process_namespaces() -> Check {
+    let tried = try_in_child(|| Ok(unshare(CloneFlags::CLONE_NEWPID)?));
+    let fix = "run as root; under systemd, install this version's unit, whose `RestrictNamespaces` allows `pid`";
+    check("process namespaces", false, tried, "instances cannot see each other's processes", fix)
+}
+
+fn writable_layers() -> Check {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let version: Vec<u32> = release.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
+    let tried = if version[..] < [5, 19][..] {
+        Err(format!("on Linux {}, releases are read-only, and images do not run", release.trim()))
+    } else {
+        crate::volume::probe().map_err(|why| format!("instances write to memory, because {why}"))
+    };
+    let fix = "run as root on Linux 5.19 or later, with e2fsprogs and the kernel's module `loop`";
+    check("writable layers", false, tried, "instances can write beside their code", fix)
 }
 
 /// Checks which hierarchies exist, and whether a group can be created in each.

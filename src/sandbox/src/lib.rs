@@ -7,6 +7,8 @@
 //! - `cgroup`: control groups, version 1, hybrid and 2
 //! - `egress`: the hosts that a container may reach, and the relay to them
 //! - `volume`: a file system with limits on bytes and inodes
+//! - `scratch_disk`: such a file system without a name, which vanishes with its last user
+//! - `user_namespace`: maps of user and group ids
 //! - `overlay`: read-only layers that containers with different ids share
 //! - `layer_root`: a thread that writes a layer of an image, and can reach nothing else
 //! - `isolation`: checks which isolation features this machine and user support
@@ -20,8 +22,10 @@ pub mod layer_root;
 pub mod overlay;
 pub mod privileges;
 pub mod runtime;
+mod scratch_disk;
 pub mod scrub;
 pub mod shim;
 pub mod spool;
 pub mod syscalls;
+mod user_namespace;
 pub mod volume;

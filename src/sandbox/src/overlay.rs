@@ -9,22 +9,18 @@ use std::{
     io,
     os::{
         fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
-        unix::{
-            fs::{MetadataExt, lchown},
-            process::CommandExt,
-        },
+        unix::fs::{MetadataExt, lchown},
     },
     path::{Path, PathBuf},
-    process::{Command, Stdio},
 };
 
 use nix::{
     errno::Errno,
     mount::{MntFlags, MsFlags, mount, umount2},
-    sched::{CloneFlags, unshare},
     unistd::mkdtemp,
 };
 
+use crate::user_namespace::{self, IdMap};
 use swell_system::files::{FileError, failed};
 
 /// Number of user and group ids in one container.
@@ -57,15 +53,14 @@ pub struct Overlay<'a> {
 impl Overlay<'_> {
     /// Mounts the overlay on `target`, which may be the upper directory itself.
     pub fn mount(&self, target: &Path) -> Result<(), FileError> {
-        let map = format!("0 {} {ID_COUNT}", self.id_base);
-        self.mount_mapped(target, [&map, &map])
-    }
+hand_over(self.upper, self.id_base).map_err(failed("hand over", self.upper))?;
+let map = IdMap::default().with(0, self.id_base, ID_COUNT);
+let ids = user_namespace::create(&map, &map, 0).map_err(failed("map user ids for", target))?;
+self.mount_mapped(target, &ids)
+}
 
-    /// Mounts the overlay with explicit user and group id `maps`, in the format of
-    /// user_namespaces(7).
-    pub(crate) fn mount_mapped(&self, target: &Path, maps: [&str; 2]) -> Result<(), FileError> {
-        hand_over(self.upper, self.id_base).map_err(failed("hand over", self.upper))?;
-        let ids = user_namespace(maps).map_err(failed("map user ids for", target))?;
+/// Mounts the overlay with the id maps of the user namespace `ids`, and changes no owner.
+pub(crate) fn mount_mapped(&self, target: &Path, ids: &File) -> Result<(), FileError> {
         // Use a new work directory: mounting empties it, and a mount from before a restart may
         // still use the old one.
         let own = mkdtemp(&self.scratch.join("overlay-XXXXXX"))
@@ -73,7 +68,7 @@ impl Overlay<'_> {
             .map_err(failed("write", self.scratch))?;
         let mut layers = Vec::new();
         for (number, layer) in self.lower.iter().enumerate() {
-            let shifted = ShiftedLayer::mount(layer, own.join(number.to_string()), &ids);
+            let shifted = ShiftedLayer::mount(layer, own.join(number.to_string()), ids);
             layers.push(shifted.map_err(failed("make an idmapped mount of", layer))?);
         }
         self.stack(&layers, &own.join("work"), target)
@@ -150,24 +145,6 @@ impl Drop for ShiftedLayer {
             tracing::warn!(%errno, folder = %self.point.display(), "failed to unmount a layer");
         }
     }
-}
-
-/// Creates a user namespace with these id maps. That requires a process, so this starts a shell,
-/// which exits when its input is closed.
-fn user_namespace(maps: [&str; 2]) -> io::Result<File> {
-    let mut command = Command::new("/bin/sh");
-    command.env_clear().stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-    // SAFETY: one system call, which neither allocates nor locks.
-    let mut child =
-        unsafe { command.pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWUSER)?)) }.spawn()?;
-    let process = PathBuf::from(format!("/proc/{}", child.id()));
-    let mapped = ["uid_map", "gid_map"]
-        .iter()
-        .zip(maps)
-        .try_for_each(|(file, map)| fs::write(process.join(file), map));
-    let namespace = mapped.and_then(|()| File::open(process.join("ns/user")));
-    child.wait()?;
-    namespace
 }
 
 /// Recursively makes the container's root the owner of a directory, unless it already is. Symlinks

@@ -10,7 +10,6 @@ use std::{
     io,
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
 };
 
 use nix::{
@@ -19,18 +18,9 @@ use nix::{
     sys::{stat::minor, statvfs::statvfs},
 };
 
-use crate::shim::{ContainerSpec, DEFAULT_PATH};
+use crate::{scratch_disk::{BLOCK_BYTES, EXT4_OPTIONS, FULL_BELOW_BYTES, TOOL_PATH, format, run, tool}, shim::ContainerSpec};
 use swell_system::files::{FileError, failed};
 
-/// The block size in bytes. A volume has at most one inode for each block.
-const BLOCK_BYTES: u64 = 4096;
-/// The ext4 features: no journal, no backup superblocks, no room to grow, and lazily initialized
-/// tables. Creating the file system writes 120 KiB.
-const FEATURES: &str = "none,extent,flex_bg,sparse_super,sparse_super2,uninit_bg,dir_index,dir_nlink,filetype,large_file,huge_file,extra_isize,ext_attr";
-/// The mount options. Barriers are off, because a volume is never used after a power loss.
-const MOUNT_OPTIONS: &str = "loop,nosuid,nodev,noatime,nobarrier,noinit_itable,errors=remount-ro";
-/// The kernel reserves space for 2 MiB at a time, so a write may fail while that much is free.
-const FULL_BELOW_BYTES: u64 = 3 << 20;
 /// The first user id that is used for volumes. The id ranges from here on are above those that
 /// useradd and systemd assign, and below 2^31.
 const FIRST_ID: u32 = 0x7800_0000;
@@ -68,15 +58,8 @@ impl Volume {
     pub fn create(&self, bytes: u64, inodes: u64) -> Result<(), FileError> {
         let image = self.image();
         let file = File::options().write(true).create_new(true).mode(0o600).open(&image);
-        file.and_then(|file| file.set_len(bytes)).map_err(failed("create", &image))?;
-        let inodes = inodes.min(bytes / BLOCK_BYTES).to_string();
-        let mut format = tool("mke2fs");
-        format
-            .env("MKE2FS_CONFIG", "/dev/null")
-            .args(["-q", "-F", "-T", "default", "-m", "0", "-I", "256", "-G", "4096"]);
-        format.args(["-b", &BLOCK_BYTES.to_string(), "-N", &inodes, "-O", FEATURES]);
-        format.args(["-E", "lazy_itable_init=1,nodiscard,num_backup_sb=0"]);
-        run(format.arg(&image)).map_err(failed("make a file system in", &image))?;
+let file = file.map_err(failed("create", &image))?;
+format(&file, bytes, inodes).map_err(failed("make a file system in", &image))?;
         self.mount()
     }
 
@@ -87,7 +70,7 @@ impl Volume {
         }
         let image = self.image();
         run(tool("mount")
-            .args(["-n", "-t", "ext4", "-o", MOUNT_OPTIONS])
+            .args(["-n", "-t", "ext4", "-o", &format!("loop,nosuid,nodev,noatime,{EXT4_OPTIONS}")])
             .args([&image, &self.folder]))
         .map_err(failed("mount", &image))
     }
@@ -159,7 +142,7 @@ impl Volume {
 pub fn probe() -> Result<(), String> {
     File::open("/dev/loop-control").map_err(|error| format!("/dev/loop-control: {error}"))?;
     let is_installed =
-        |name: &&str| DEFAULT_PATH.split(':').any(|folder| Path::new(folder).join(name).is_file());
+        |name: &&str| TOOL_PATH.split(':').any(|folder| Path::new(folder).join(name).is_file());
     ["mke2fs", "mount"]
         .into_iter()
         .find(|name| !is_installed(name))
@@ -172,20 +155,4 @@ pub fn keep_mounts_to_this_process() -> nix::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     let none: Option<&str> = None;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
-}
-
-fn tool(name: &str) -> Command {
-    let mut command = Command::new(name);
-    command.env_clear().env("PATH", DEFAULT_PATH).stdin(Stdio::null());
-    command
-}
-
-fn run(command: &mut Command) -> io::Result<()> {
-    let output = command.output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(io::Error::other(format!("{} ({})", said.trim(), output.status)))
-    }
 }

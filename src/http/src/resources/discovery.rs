@@ -185,7 +185,7 @@ mod tests {
             state,
             restarts: 0,
             has_data: false,
-            fails_probe: false,
+            fails_probe: false, warnings: Vec::new(),
         };
 
         let report = Report {

@@ -10,6 +10,7 @@ mod analysis;
 mod build;
 mod check;
 mod command;
+mod data;
 mod deploy;
 mod destination;
 mod diagnostic;
@@ -44,7 +45,7 @@ pub use self::{
     proxy::{AssetGlobs, Caller, ProxySettings},
     quantities::Thousandths,
     schema::json_schema,
-    service::{
+    service::{ImageSetting, 
         INSTANCES_MAX, Limits, Port, SecretUse, Service, ServiceNetwork, Signal, Start, Stop,
     },
     task::{EnvironmentSettings, Task},

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{
     Image, Network, PipelineFile, Port, SecretUse,
-    written_forms::{AmountText, DurationText, Number, ShareText, SizeText},
+    written_forms::{AmountText, DataDirectories, DurationText, Number, ShareText, SizeText},
 };
 
 /// The schema (JSON Schema 2020-12) of a pipeline file. Unknown keys are refused everywhere.
@@ -95,6 +95,13 @@ written_as! {
     Network => {
         "description": "\"none\", or a list of host:port that can be reached; a host alone means port 443.",
         "anyOf": [{ "const": "none" }, { "type": "array", "items": { "type": "string" }, "maxItems": 64 }]
+    };
+    DataDirectories => {
+        "description": "A list of directories, or a table of directories and their paths in the instance.",
+        "anyOf": [
+            { "type": "array", "items": { "type": "string" }, "maxItems": 32 },
+            { "type": "object", "additionalProperties": { "type": "string" } }
+        ]
     };
     Port => {
         "description": "\"auto\": one of two that each target keeps for the service; or a number.",

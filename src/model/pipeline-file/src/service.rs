@@ -18,6 +18,7 @@ use crate::{
     Health, Probe, ProxySettings, Thousandths,
     build::{SECRETS_MAX, VariableName, read_env, read_secret_name},
     command::read_command,
+ data::{Data, read_disposable},
     quantities::exact_size_if_any,
     read::Value,
     written_forms,
@@ -30,11 +31,6 @@ const LABELS_MAX: usize = 32;
 
 /// Maximum value of `instances`.
 pub const INSTANCES_MAX: u64 = 1000;
-
-/// Maximum number of data directories per service.
-const DATA_MAX: usize = 32;
-/// Maximum length of a data directory's path, in bytes.
-const FOLDER_BYTES_MAX: usize = 512;
 
 /// A long-running process of the release, which runs on the targets of an environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -84,13 +80,29 @@ pub struct Service {
     /// `{ file = … }` to get the path of a file that contains the value.
     pub secrets: BTreeMap<String, SecretUse>,
     /// The user that runs the service. The target must grant this user to the pipeline. Default: a
-    /// dedicated user of the pipeline in each environment.
+    /// dedicated user of the pipeline in each environment, which an image sees as its `USER`.
     #[schemars(with = "String")]
     pub user: Option<String>,
-    /// Directories that the service can write to, and that are kept across releases. A relative
-    /// path is below `${data}`. An absolute path needs a grant on the target.
+    /// Directories that are kept across releases. A table such as `{ uploads = "./storage" }`
+    /// mounts `${data}/uploads` at that path of the instance. In a list, a relative path is below
+    /// `${data}`, and is also mounted if it begins with `./`. An absolute path in a list is a
+    /// directory of the target, and needs a grant there.
+    #[schemars(with = "written_forms::DataDirectories")]
     pub data: Vec<String>,
-    /// Limits on memory, CPU, files and processes.
+    /// The path in the instance of each entry of `data` that has one. A relative path begins at the
+    /// working directory.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(skip)]
+    pub mounts: BTreeMap<String, String>,
+    /// Paths whose files may be lost when an instance stops, such as a cache. A database file or an
+    /// image's volume there does not raise the condition `data-at-risk`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disposable: Vec<String>,
+    /// The settings that the file leaves to the image. Releases of version 0.1.0 leave it none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub inherits: Vec<ImageSetting>,
+    /// Limits on memory, CPU, disk, files and processes.
     pub limits: Limits,
     /// The service's health check. Without a probe, the service is healthy while it runs.
     pub health: Health,
@@ -116,7 +128,7 @@ impl Default for Service {
             env: BTreeMap::new(),
             secrets: BTreeMap::new(),
             user: None,
-            data: Vec::new(),
+            data: Vec::new(),mounts: BTreeMap::new(), disposable: Vec::new(), inherits: Vec::new(),
             limits: Limits::default(),
             health: Health::default(),
             stop: Stop::default(),
@@ -201,7 +213,7 @@ impl Service {
             .collect();
         let is_fixed =
             network.is_host() && ports.values().any(|port| matches!(port, Port::Fixed(_)));
-        let data = section.or("data", Vec::new(), read_folders);
+        let Data { folders: data, mounts } = section.or("data", Data::default(), Data::read);
         let start = if is_fixed || !data.is_empty() { Start::InPlace } else { Start::Beside };
         let starts = [("beside", Start::Beside), ("in-place", Start::InPlace)];
         let secrets = section
@@ -218,7 +230,7 @@ impl Service {
                 .filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?)))
                 .collect(),
             user: section.opt("user", read_user),
-            data,
+            data, mounts, disposable: section.or("disposable", Vec::new(), read_disposable), inherits: Vec::new(),
             limits: section.or("limits", Limits::default(), Limits::read),
             health: section.or("health", Health::default(), Health::read),
             stop: section
@@ -238,6 +250,9 @@ impl Service {
             ports,
         };
 
+        if service.image.is_some() {
+            service.inherits = ImageSetting::left_open(section.get("stop"), &service);
+        }
         if service.health.http.is_some()
             && service.health.port.is_none()
             && service.ports.len() == 1
@@ -267,6 +282,29 @@ impl ServiceNetwork {
 
     fn is_host(&self) -> bool {
         *self == Self::Host
+    }
+}
+
+/// A setting that an image's configuration can supply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ImageSetting {
+    /// The instance runs as the image's user, in a user namespace.
+    User,
+    StopSignal,
+}
+
+impl ImageSetting {
+    fn left_open(stop: Option<Value<'_>>, service: &Service) -> Vec<Self> {
+        let stop = stop.filter(Value::is_table).and_then(|stop| stop.section());
+        let mut settings = Vec::new();
+        if service.user.is_none() {
+            settings.push(Self::User);
+        }
+        if stop.is_none_or(|stop| stop.get("signal").is_none()) {
+            settings.push(Self::StopSignal);
+        }
+        settings
     }
 }
 
@@ -383,8 +421,8 @@ impl SecretUse {
     }
 }
 
-/// Resource limits of a service. If a limit is not set, the service can use as much of that
-/// resource as the target has.
+/// Resource limits of a service. If a limit has no value and no default, the service can use as
+/// much of that resource as the target has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
@@ -402,6 +440,11 @@ pub struct Limits {
     /// Maximum number of processes and threads (1 to 1048576).
     #[schemars(with = "u64")]
     pub pids: Option<u64>,
+    /// Maximum size of the files that an instance writes to its release's directory or its image
+    /// (16MiB to 1TiB). It can create one file for each 8KiB. `data` does not count. Default: 1GiB.
+    #[serde(with = "exact_size_if_any", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "written_forms::SizeText")]
+    pub disk: Option<ByteSize>,
 }
 
 impl Limits {
@@ -413,7 +456,7 @@ impl Limits {
             cpu: section
                 .opt("cpu", |value| value.decimal(Thousandths(10), Thousandths::whole(1024))),
             nofile: section.opt("nofile", |value| value.integer(16, 1 << 20)),
-            pids: section.opt("pids", |value| value.integer(1, 1 << 20)),
+            pids: section.opt("pids", |value| value.integer(1, 1 << 20)),disk: section.opt("disk", |value| value.size(ByteSize(16 << 20), ByteSize(1 << 40))),
         };
         section.finish();
         Some(limits)
@@ -426,7 +469,7 @@ impl Limits {
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Stop {
-    /// The signal that asks the instance to exit.
+    /// The signal that asks the instance to exit. An image's `STOPSIGNAL` replaces the default.
     pub signal: Signal,
     /// Time between `signal` and SIGKILL, such as "30s" (100ms to 1h).
     #[schemars(with = "written_forms::DurationText")]
@@ -500,24 +543,4 @@ fn read_user(value: Value<'_>) -> Option<String> {
     }
     value.report("bad_value", format!("`{user}` is not a user's name"), None);
     None
-}
-
-fn read_folders(value: Value<'_>) -> Option<Vec<String>> {
-    let mut folders = Vec::new();
-    for item in value.items(r#"a list of directories such as ["state"]"#, DATA_MAX)? {
-        let folder = item.text(r#""state""#)?;
-        if folder == "/"
-            || folder.len() > FOLDER_BYTES_MAX
-            || folder.split('/').any(|part| part == "..")
-        {
-            item.report(
-                "bad_value",
-                format!("`{folder}` cannot be a data directory"),
-                Some("write a short path such as \"state\", without `..`".to_owned()),
-            );
-            return None;
-        }
-        folders.push(folder);
-    }
-    Some(folders)
 }

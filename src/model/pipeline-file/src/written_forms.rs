@@ -10,3 +10,5 @@ pub(super) struct ShareText;
 pub(super) struct AmountText;
 /// A number with up to three decimals.
 pub(super) struct Number;
+/// A list of directories, or a table of directories and their paths.
+pub(super) struct DataDirectories;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
-use swell_records::{
+use swell_records::{condition::ConditionKind, 
     failing_requests::FailingRequests,
     fleet::{
         ObservedTargets,
@@ -87,6 +87,8 @@ pub struct DeploymentHealth {
     pub failing: Option<FailingRequests>,
     /// Whether a service has gateways, of which none is connected.
     pub lacks_gateway: bool,
+    /// The reachable targets on which warnings of instances raise each condition.
+    pub warned: BTreeMap<ConditionKind, RoaringBitmap>,
 }
 
 impl DeploymentHealth {
@@ -163,6 +165,7 @@ impl DeploymentHealth {
         for (health, targets) in TargetHealth::split(observed, targets, reachable) {
             *self.targets.entry(health).or_default() |= targets.bitmap(observed.chunk);
         }
+for (kind, warned) in &observed.warned { *self.warned.entry(*kind).or_default() |= (*warned & reachable).bitmap(observed.chunk); }
         self.serving += u64::from((reachable & observed.serving).len());
         let restarts = observed.restarts.iter().filter(|(target, _)| targets.contains(**target));
         self.restarts += restarts.map(|(_, restarts)| u64::from(*restarts)).sum::<u64>();

@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{digest::Digest, ids::IdError};
+use crate::{digest::Digest, ids::IdError, units::Millis};
 
 /// Maximum number of layers in an image, the same as in Docker. The mount options for all layers
 /// must fit in one memory page.
@@ -99,6 +99,24 @@ pub struct Image {
     pub user: String,
     /// The ports that the image declares as exposed.
     pub ports: BTreeSet<u16>,
+    /// The signal that asks the program to exit, such as `SIGQUIT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<String>,
+    /// The directories in which the image expects its files to be kept.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_check: Option<Box<HealthCheck>>,
+    /// The fields of the image's configuration that are set, and have no effect on an instance.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub ignored: BTreeSet<String>,
+}
+
+/// The command with which an image checks its entry point's health.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthCheck {
+    pub command: Vec<String>,
+    pub timeout: Millis,
 }
 
 impl Image {

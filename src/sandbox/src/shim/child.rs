@@ -17,7 +17,7 @@ use nix::{
 };
 
 use super::{
-    inherited::reset_inherited,
+    inherited::reset_inherited,init::{Init, NewNamespace},
     input,
     record::{CHILD_PID_FILE, Failure, Outcome, write_process},
     spec::ShimSpec,
@@ -26,7 +26,7 @@ use crate::egress::RelayProcess;
 use swell_records::task::Input;
 
 /// The search path that is used if the spec's environment has no `PATH`.
-pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub const DEFAULT_PATH: &str = crate::scratch_disk::TOOL_PATH;
 
 /// A running command and the read ends of its output.
 pub(super) struct Child {
@@ -35,6 +35,8 @@ pub(super) struct Child {
     pub stderr: OwnedFd,
     /// The egress relay. Only a container with network access has one.
     pub relay: Option<RelayProcess>,
+    /// Process 1 of an instance's process namespace.
+ pub init: Option<Init>,
 }
 
 /// Starts `spec.command` with `env`. `setup` runs in the child just before the change of directory,
@@ -43,7 +45,7 @@ pub(super) struct Child {
 pub(super) fn start(
     dir: &Path,
     spec: &ShimSpec,
-    env: &[(String, String)],
+    env: &[(String, String)], namespace: Option<NewNamespace>,
     setup: impl FnOnce() -> Result<(), String>,
 ) -> Result<Child, Failure> {
     let pipe =
@@ -92,7 +94,8 @@ pub(super) fn start(
         }
     };
 
-    drop((child_stdin, child_stdout, child_stderr, go_read, status_write));
+    drop(namespace);
+drop((child_stdin, child_stdout, child_stderr, go_read, status_write));
     write_process(&dir.join(CHILD_PID_FILE), pid).map_err(|error| failure(error.to_string()))?;
     swell_system::crash::point("shim::after_child");
     File::from(go_write).write_all(b"!").ok();
@@ -106,7 +109,7 @@ pub(super) fn start(
     if let Some(end) = to_child {
         input::forward(dir, end);
     }
-    Ok(Child { pid, stdout, stderr, relay: None })
+    Ok(Child { pid, stdout, stderr, relay: None, init: None })
 }
 
 /// Reaps one child that has exited, or returns `None` if all are still running. The `waitpid` of

@@ -108,7 +108,7 @@ pub(super) fn start(
     let relay = egress.map(|egress| RelayProcess::start(pid, egress, relay_id)).transpose();
     let relay = relay.map_err(|error| failure(format!("opening its network: {error}")))?;
     container.start().map_err(|error| failure(chain(&error)))?;
-    Ok(Child { pid, stdout, stderr, relay })
+    Ok(Child { init: None, pid, stdout, stderr, relay })
 }
 
 /// Creates a pipe that `owner` can reopen, as `> /dev/stderr` does, and returns its read and write

@@ -27,6 +27,8 @@ const PROTOCOLS_OVER_TCP: [u64; 2] = [256, 262];
 /// The addresses that a process may bind.
 #[derive(Clone, Copy)]
 pub(super) enum Binding<'a> {
+    /// Every address, because the network is the instance's own.
+ Anything,
     /// The listed ports, and ephemeral ports that the kernel chooses.
     Ports(&'a [u16]),
     /// No address at all. This is for probes, because a separate Landlock domain would hide the

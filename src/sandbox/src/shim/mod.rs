@@ -15,6 +15,7 @@
 //! | `shim.log` | the shim's own diagnostics, at most 64 KiB |
 //! | `cgroup.claimed` | marks that this shim owns the control group, which it has created or is about to create |
 //! | `confined` | marks that an instance's namespaces are set up, so that probes may join them |
+//! | `layer` | the number of the shim's descriptor for an instance's [`WritableLayer`] |
 //! | `secrets` | without isolation: a symlink to the in-memory directory that holds the secrets |
 //!
 //! SIGTERM or SIGINT makes the shim stop the command gracefully (`stop` in the spec). SIGUSR1 makes
@@ -32,9 +33,14 @@ mod child;
 mod container;
 mod credentials;
 mod filters;
+mod first_data;
 mod image_root;
+mod image_users;
 mod inherited;
+mod init;
 mod input;
+mod layer;
+mod root_parts;
 mod oci;
 mod output;
 mod private_root;
@@ -70,7 +76,7 @@ pub use self::{
     credentials::is_capability,
     filters::is_system_call,
     inherited::ENVIRONMENT,
-    input::INPUT_FILE,
+    input::INPUT_FILE,image_users::IMAGE_IDS, layer::WritableLayer,
     reap::{ReapError, reap},
     record::{
         CHILD_PID_FILE, EXIT_FILE, ExitRecord, Failure, Outcome, ProcessRef, RecordError,
@@ -78,7 +84,7 @@ pub use self::{
     },
     secrets::{SECRETS_FOLDER, ShimSecrets},
     spec::{
-        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, ProcessSpec, SPEC_FILE,
+        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, PrivateNetwork, ProcessSpec, SPEC_FILE,
         ServiceImage, ShimSpec, SpecError, StopPolicy,
     },
 };
@@ -144,6 +150,9 @@ pub enum ShimError {
     /// A shim ran here before.
     #[error("the shim directory {} was used before; clean it up and start in a fresh directory", .0.display())]
     Used(PathBuf),
+    /// The instance's network namespace is gone, or the shim may not enter it.
+    #[error("failed to enter the instance's private network")]
+    Network(#[source] io::Error),
     /// Detaching from the parent failed.
     #[error("failed to detach from the parent process")]
     Detach(#[source] nix::Error),
@@ -187,6 +196,7 @@ fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
     prctl::set_child_subreaper(true).map_err(ShimError::Detach)?;
     unistd::chdir("/").map_err(ShimError::Detach)?;
     supervise::block_signals().map_err(ShimError::Detach)?;
+process::enter_network(&dir).map_err(ShimError::Network)?;
     record::reserve(&dir)?;
     swell_system::crash::point("shim::before_pid");
     record::write_process(&dir.join(SHIM_PID_FILE), unistd::getpid())?;

@@ -1,26 +1,25 @@
-//! Runs an instance of a service: a process in the host's network, with its own control group, user
-//! and view of the file system.
+//! Runs an instance of a service: a process with its own control group, namespaces, user and view
+//! of the file system.
 
 use std::{
     convert::Infallible,
-    fs::File,
+fs::{self, File}, io, os::unix::fs::MetadataExt,
     path::Path,
     time::{Duration, Instant},
 };
 
 use nix::{
     errno::Errno,
-    sched::{CloneFlags, setns, unshare},
+    sched::{CloneFlags, setns, unshare},sys::wait::{WaitStatus, waitpid}, unistd::{ForkResult, fork},
 };
 
 use super::{
     child::{self, Child},
     credentials::Credentials,
     filters::{self, Binding},
-    private_root,
-    record::{CHILD_PID_FILE, Failure, read_process},
+private_root::NewRoot,init::{Init, NewNamespace}, layer, root_parts::RootParts,    record::{CHILD_PID_FILE, Failure, read_process},
     secrets::{SECRETS_FOLDER, ShimSecrets, variables_in, with_variables},
-    spec::{ProcessSpec, ShimSpec},
+    spec::{Isolation, ProcessSpec, ShimSpec},
 };
 use crate::cgroup::Cgroup;
 
@@ -30,6 +29,19 @@ const CONFINED_FILE: &str = "confined";
 /// How long a probe waits for the marker file.
 const CONFINED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The entry point of images with s6-overlay, which refuses to run unless it is process 1.
+const OWN_INIT: &str = "/init";
+
+/// Moves the shim, and so its command, into the private network that the spec in `dir` names.
+pub(super) fn enter_network(dir: &Path) -> io::Result<()> {
+    // An invalid spec is reported later, in the exit record.
+    if let Ok(ShimSpec { kind: Isolation::Process(process), .. }) = ShimSpec::read(dir)
+        && let Some(network) = &process.network
+    {
+        setns(File::open(&network.namespace)?, CloneFlags::CLONE_NEWNET)?;
+    }
+    Ok(())
+}
 
 pub(super) fn start(
     dir: &Path,
@@ -48,13 +60,20 @@ pub(super) fn start(
     let env =
         with_variables(child::environment(spec, &credentials.variables()), secrets.env.clone());
 
-    let child = child::start(dir, spec, &env, || {
+    let parts = RootParts::create(dir, process, credentials.identity()).map_err(unsupported("create its writable layer and its user namespace"))?;
+let namespace = NewNamespace::begin().map_err(unsupported("create its process namespace"))?;
+let init = match &namespace {
+    Some(namespace) if spec.command[0] != OWN_INIT => Some(Init::start(namespace).map_err(unsupported("start its first process"))?),
+    _ => None,
+};
+
+let child = child::start(dir, spec, &env, namespace, || {
         cgroup.join().map_err(|error| error.to_string())?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC)
             .map_err(|errno| format!("making namespaces: {errno}"))?;
-        private_root::enter(dir, spec, process, secrets, credentials.identity())
+        NewRoot { scratch: dir, cwd: &spec.cwd, process, parts: &parts, own: credentials.identity() }.enter(secrets)
             .map_err(|error| error.to_string())?;
-        confine(spec, process, &credentials, Binding::Ports(&process.ports))
+        confine(spec, process, &credentials, parts.image_ids.as_ref(), Binding::Ports(&process.ports))
     })?;
 
     File::create(dir.join(CONFINED_FILE)).map_err(|error| Failure {
@@ -62,7 +81,12 @@ pub(super) fn start(
         why: error.to_string(),
         way_out: "check that the disk is not full".to_owned(),
     })?;
-    Ok(child)
+if let Some(layer) = parts.layer { layer::publish(dir, layer); }
+Ok(Child { init, ..child })
+}
+
+fn unsupported(what: &str) -> impl FnOnce(io::Error) -> Failure {
+    move |error| Failure { what: what.to_owned(), why: error.to_string(), way_out: "`swell doctor` on the target says what that machine allows".to_owned() }
 }
 
 /// Turns this process into `spec.command`, in the control group and the namespaces of the instance
@@ -84,12 +108,13 @@ pub(super) fn join(
 
     let instance =
         read_process(dir, CHILD_PID_FILE).map_err(|error| error.to_string())?.ok_or(GONE)?;
-    let open = |kind| {
-        File::open(format!("/proc/{}/ns/{kind}", instance.pid))
-            .map_err(|error| format!("{GONE}: {error}"))
-    };
-    let namespaces =
-        [(open("ipc")?, CloneFlags::CLONE_NEWIPC), (open("mnt")?, CloneFlags::CLONE_NEWNS)];
+let open = |kind| other_namespace(instance.pid, kind).map_err(|error| format!("{GONE}: {error}"));
+let not_joined = |errno| format!("joining the instance: {errno}");
+let users = open("user")?;
+let namespaces = [(open("net")?, CloneFlags::CLONE_NEWNET), (open("ipc")?, CloneFlags::CLONE_NEWIPC), (open("mnt")?, CloneFlags::CLONE_NEWNS)];
+if let Some(processes) = open("pid")? {
+    continue_in(&processes).map_err(not_joined)?;
+}
     Cgroup::new(&spec.cgroup)
         .and_then(|cgroup| cgroup.join())
         .map_err(|error| error.to_string())?;
@@ -101,14 +126,37 @@ pub(super) fn join(
     }
 
     for (namespace, kind) in namespaces {
-        setns(namespace, kind).map_err(|errno| format!("joining the instance: {errno}"))?;
+        namespace.map_or(Ok(()), |namespace| setns(namespace, kind)).map_err(not_joined)?;
     }
     let env = with_variables(
         child::environment(spec, &credentials.variables()),
         variables_in(Path::new(SECRETS_FOLDER)),
     );
-    confine(spec, process, &credentials, Binding::Nothing)?;
+    confine(spec, process, &credentials, users.as_ref(), Binding::Nothing)?;
     child::execute(spec, &env)
+}
+
+/// Opens a namespace of the process `pid`, unless this process is in it already.
+fn other_namespace(pid: i32, kind: &str) -> io::Result<Option<File>> {
+    // The kernel may be built without this kind of namespace.
+    let own = match fs::metadata(format!("/proc/self/ns/{kind}")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        own => own?,
+    };
+    let theirs = File::open(format!("/proc/{pid}/ns/{kind}"))?;
+    Ok((theirs.metadata()?.ino() != own.ino()).then_some(theirs))
+}
+
+/// Returns in a new child in the process `namespace`. This process exits with the child's status.
+fn continue_in(namespace: &File) -> nix::Result<()> {
+    setns(namespace, CloneFlags::CLONE_NEWPID)?;
+    // SAFETY: this process has one thread, so the child may do anything that the parent may.
+    let ForkResult::Parent { child } = unsafe { fork() }? else { return Ok(()) };
+    std::process::exit(match waitpid(child, None)? {
+        WaitStatus::Exited(_, status) => status,
+        WaitStatus::Signaled(_, signal, _) => 128 + signal as i32,
+        _ => 1,
+    })
 }
 
 /// Drops every privilege that was not granted. The user is switched last, because that user's other
@@ -117,7 +165,7 @@ fn confine(
     spec: &ShimSpec,
     process: &ProcessSpec,
     credentials: &Credentials,
-    binding: Binding<'_>,
+users: Option<&File>, on_host: Binding<'_>,
 ) -> Result<(), String> {
     // A descriptor that the agent inherited may lead out of the instance's root. SAFETY: plain
     // numbers, as close_range(2) documents; nothing is closed before the command is executed.
@@ -125,6 +173,10 @@ fn confine(
         unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
     Errno::result(marked).map_err(|errno| format!("closing descriptors: {errno}"))?;
     child::limit_open_files(spec.limits.nofile)?;
+credentials.share_output().map_err(|errno| format!("sharing the output: {errno}"))?;
+credentials.enter(users).map_err(|errno| format!("entering the user namespace: {errno}"))?;
+
+let binding = if process.network.is_some() { Binding::Anything } else { on_host };
     filters::install(&process.syscalls, binding)?;
     credentials.assume()
 }

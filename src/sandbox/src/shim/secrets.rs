@@ -83,6 +83,11 @@ impl ShimSecrets {
     /// Creates `folder`, which must be in memory, with files that only `owner` reads.
     pub(super) fn write(&self, folder: &Path, owner: u32) -> io::Result<()> {
         fs::create_dir(folder)?;
+        self.fill(folder, owner, 0o400)
+    }
+
+    /// Writes files with `owner` and `mode` into the empty `folder`, which must be in memory.
+    pub(super) fn fill(&self, folder: &Path, owner: u32, mode: u32) -> io::Result<()> {
         fs::set_permissions(folder, Permissions::from_mode(0o755))?;
         let create = |name: &str| {
             OpenOptions::new().write(true).create_new(true).mode(0o400).open(folder.join(name))
@@ -92,7 +97,7 @@ impl ShimSecrets {
                 return Err(io::Error::other(format!("`{name}` is not the name of a secret")));
             }
             let mut file = create(name)?;
-            file.write_all(value)?;
+            file.write_all(value)?;file.set_permissions(Permissions::from_mode(mode))?;
             fchown(file, Some(owner), None)?;
         }
 

@@ -58,6 +58,7 @@ pub struct ShimSpec {
 /// How a command is isolated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant)] // A shim has only one.
 pub enum Isolation {
     /// An OCI container: own user, mount, pid, IPC, UTS, cgroup and network namespaces, seccomp.
     /// For builds.
@@ -182,6 +183,28 @@ pub struct ProcessSpec {
     /// The image that is the instance's root, instead of the host's system.
     #[serde(default)]
     pub image: Option<ServiceImage>,
+    /// Further paths at which directories of `writable` appear, each with its path on the host. A
+    /// relative path begins at the working directory.
+    #[serde(default)]
+    pub mounts: BTreeMap<PathBuf, PathBuf>,
+    /// The size limit of the disposable layer over the release and the image.
+    #[serde(default)]
+    pub layer_bytes: u64,
+    /// The instance's own network, in which it may bind any port. Without it, the instance uses the
+    /// host's.
+    #[serde(default)]
+    pub network: Option<PrivateNetwork>,
+}
+
+/// A network namespace that was prepared for an instance.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PrivateNetwork {
+    /// A file that refers to the namespace. It is opened once, before the shim reports that it is
+    /// ready.
+    pub namespace: PathBuf,
+    /// Read-only files such as `/etc/resolv.conf`, each with its path on the host.
+    pub files: BTreeMap<PathBuf, PathBuf>,
 }
 
 /// An OCI image as the root of an instance.
@@ -193,6 +216,13 @@ pub struct ServiceImage {
     /// The user that the image was made for, as its configuration says. That user's files appear as
     /// the instance's own.
     pub user: String,
+    /// Whether the instance gets a user namespace, in which it is `user` and the image's other
+    /// users exist.
+    #[serde(default)]
+    pub has_own_users: bool,
+    /// Directories that are created if the image lacks them.
+    #[serde(default)]
+    pub volumes: Vec<PathBuf>,
 }
 
 /// The user that an instance runs as.

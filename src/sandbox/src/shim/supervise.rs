@@ -25,7 +25,7 @@ use super::{
     bare,
     child::{Child, reap_ended},
     container,
-    output::Output,
+init::Init,    output::Output,
     process, reap,
     record::{ExitRecord, Failure, Outcome, now},
     secrets::ShimSecrets,
@@ -42,6 +42,8 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the pipes to close after everything is killed. Only an escaped process
 /// could hold them open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// How often the orphans in a process namespace are looked for while the shim waits for them.
+const ORPHANS_EVERY: Duration = Duration::from_millis(50);
 
 /// Blocks the handled signals, so that they stay pending until the loop reads them.
 pub(super) fn block_signals() -> nix::Result<()> {
@@ -146,6 +148,7 @@ struct Supervisor<'a> {
     cgroup: Option<Cgroup>,
     output: Output,
     pid: Pid,
+init: Option<Init>,
     pipes: Vec<(OwnedFd, Stream)>,
     kill_at: Option<Instant>,
     time_limit_at: Option<Instant>,
@@ -175,7 +178,7 @@ impl<'a> Supervisor<'a> {
             spec,
             cgroup,
             output,
-            pid: child.pid,
+            pid: child.pid,init: child.init,
             pipes,
             kill_at: None,
             time_limit_at: spec
@@ -198,7 +201,7 @@ impl<'a> Supervisor<'a> {
             let waits = has_children
                 && self.stopped
                 && self.stops_orphans()
-                && self.kill_at.is_some_and(|at| now < at);
+                && self.kill_at.is_some_and(|at| now < at) && (self.init.is_none() || !self.reaped || self.signal_children());
             if let Some(outcome) = self.ended.take_if(|_| !waits) {
                 return outcome;
             }
@@ -221,7 +224,8 @@ impl<'a> Supervisor<'a> {
             }
 
             let limit = if self.timed_out { None } else { self.time_limit_at };
-            let wake_at = [self.kill_at, limit, self.output.due_at()].into_iter().flatten().min();
+            let orphans_at = self.reaped.then(|| now + ORPHANS_EVERY);
+let wake_at = [self.kill_at, limit, orphans_at, self.output.due_at()].into_iter().flatten().min();
             self.wait_for_event(signals, wake_at.map(|at| at.saturating_duration_since(now)));
             self.handle_signals(signals);
         }
@@ -292,7 +296,7 @@ impl<'a> Supervisor<'a> {
                     let timeout_at = now.checked_add(self.spec.stop.timeout.as_duration());
                     self.kill_at = [self.kill_at, timeout_at].into_iter().flatten().min();
                 }
-                Ok(Signal::SIGCHLD) if self.stopped => self.signal_children(),
+                Ok(Signal::SIGCHLD) if self.stopped => { self.signal_children(); }
                 Ok(Signal::SIGUSR1) => {
                     self.stopped = true;
                     self.kill_at = Some(now);
@@ -310,20 +314,22 @@ impl<'a> Supervisor<'a> {
 
     /// Sends the stop signal once to the command, and once to each orphan. This reaches a program
     /// whose wrapper exits at once, such as a shell script. It does not disturb a program that
-    /// stops its own workers.
-    fn signal_children(&mut self) {
+    /// stops its own workers. Returns whether there are orphans.
+    fn signal_children(&mut self) -> bool {
         // The signal was validated when the spec was read.
         let signal = self.spec.stop.signal().unwrap_or(Signal::SIGTERM);
         let command = (!self.reaped).then_some(self.pid);
-        let orphans =
-            if self.stops_orphans() { bare::children_of(Pid::this()) } else { Vec::new() };
-        // None of these has been reaped, so the pids are still valid. SIGCONT is needed because a
+let reaper = self.init.as_ref().map_or_else(Pid::this, |init| init.pid);
+let orphans = if self.stops_orphans() { bare::children_of(reaper) } else { Vec::new() };
+let has_orphans = !orphans.is_empty();
+// The kernel reuses a pid only after all others. SIGCONT is needed because a
         // stopped process handles the signal only when it continues.
         for pid in command.into_iter().chain(orphans).filter(|pid| self.signaled.insert(*pid)) {
             if let Err(errno) = kill(pid, signal).and_then(|()| kill(pid, Signal::SIGCONT)) {
                 tracing::warn!(%errno, %signal, "failed to signal the command");
             }
         }
+has_orphans
     }
 
     /// Reaps every child that has exited: the command, and orphans that the shim inherited as

@@ -37,6 +37,12 @@ pub enum ConditionKind {
     TargetsUnreachable,
     /// The disks of some targets are full.
     DiskFull,
+    /// A service keeps data where it is lost when the instance stops.
+    DataAtRisk,
+    /// An instance has filled its writable layer.
+    LayerFull,
+    /// Some agents may not give instances their own process namespaces.
+    IsolationReduced,
     /// A server does not answer the leader.
     ServerLost,
     /// A server has stepped aside, because its disk is full.
@@ -89,6 +95,7 @@ impl ConditionKind {
         Self::GatewayLost,
         Self::TargetsUnreachable,
         Self::DiskFull,
+Self::DataAtRisk, Self::LayerFull, Self::IsolationReduced,
         Self::ServerLost,
         Self::ServerFull,
         Self::ServerDiverged,
@@ -123,7 +130,7 @@ impl ConditionKind {
             Self::AccessSuspended => "access-suspended",
             Self::GatewayLost => "gateway-lost",
             Self::TargetsUnreachable => "targets-unreachable",
-            Self::DiskFull => "disk-full",
+            Self::DiskFull => "disk-full",Self::DataAtRisk => "data-at-risk", Self::LayerFull => "layer-full", Self::IsolationReduced => "isolation-reduced",
             Self::ServerLost => "server-lost",
             Self::ServerFull => "server-full",
             Self::ServerDiverged => "server-diverged",

@@ -15,7 +15,7 @@ use swell_values::{
 };
 use utoipa::ToSchema;
 
-use crate::tables::{Key, ReadTables, Record, Scan, Table, TablesError};
+use crate::{condition::ConditionKind, tables::{Key, ReadTables, Record, Scan, Table, TablesError}};
 
 /// Progress of a target with the release that it should run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
@@ -107,6 +107,45 @@ pub struct InstanceObserved {
     /// after several such failures.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fails_probe: bool,
+    /// At most one warning of each kind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<InstanceWarning>,
+}
+
+/// A problem of an instance that its probes do not show.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum InstanceWarning {
+    /// The instance has written a database file at this path of its disposable layer.
+    DisposableDatabase(String),
+    /// The image has a volume at this path, and the service has no data there.
+    DisposableVolume(String),
+    /// The disposable layer has reached its limit on bytes or files.
+    LayerFull,
+    /// The agent may not create process namespaces.
+    NoProcessNamespace,
+}
+
+impl InstanceWarning {
+    const KINDS: usize = 4;
+    /// The longest path in a warning, in bytes.
+    pub const PATH_BYTES_MAX: usize = 512;
+
+    /// The condition that the warning raises.
+    pub const fn condition(&self) -> ConditionKind {
+        match self {
+            Self::DisposableDatabase(_) | Self::DisposableVolume(_) => ConditionKind::DataAtRisk,
+            Self::LayerFull => ConditionKind::LayerFull,
+            Self::NoProcessNamespace => ConditionKind::IsolationReduced,
+        }
+    }
+
+    fn is_bounded(&self) -> bool {
+        match self {
+            Self::DisposableDatabase(path) | Self::DisposableVolume(path) => path.len() <= Self::PATH_BYTES_MAX,
+            Self::LayerFull | Self::NoProcessNamespace => true,
+        }
+    }
 }
 
 /// The details of a failure on a target, for `swell why`.
@@ -220,12 +259,19 @@ impl Report {
         self.failure = self.failure.map(TargetFailure::bounded);
         self.instances.retain(|instance| instance.environment == self.environment);
         self.instances.truncate(INSTANCES_MAX);
+for instance in &mut self.instances { instance.warnings.retain(InstanceWarning::is_bounded); instance.warnings.truncate(InstanceWarning::KINDS); }
         self
     }
 
     /// The instances that are not draining.
     pub fn staying(&self) -> impl Iterator<Item = &InstanceObserved> {
         self.instances.iter().filter(|instance| instance.state != InstanceState::Draining)
+    }
+
+    /// The warnings of the instances that are neither warm nor draining, with their services.
+    pub fn warnings(&self) -> impl Iterator<Item = (&ServiceName, &InstanceWarning)> {
+        let current = self.staying().filter(|instance| instance.state != InstanceState::Warm);
+        current.flat_map(|one| one.warnings.iter().map(move |warning| (&one.service, warning)))
     }
 
     /// SHA-256 of the report, encoded as MessagePack with field names.

@@ -12,9 +12,9 @@ use super::{
     chunk_values::ChunkValues,
     observation::{AssignedBy, InstanceState, Observation, Progress, Report},
 };
-use crate::tables::{
+use crate::{condition::ConditionKind, tables::{
     Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key,
-};
+}};
 
 /// Last reports of the targets of one chunk on one deployment. Derived from their [`Observation`]s.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -43,6 +43,9 @@ pub struct ObservedTargets {
     /// The instances of each service. Targets without an instance have no value.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub instances: BTreeMap<ServiceName, ChunkValues<InstanceTally>>,
+    /// The targets on which a warning of a current instance raises each condition.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub warned: BTreeMap<ConditionKind, TargetChunk>,
 }
 
 /// The instances of one service on one target, of any release.
@@ -77,7 +80,7 @@ impl ObservedTargets {
             warm: TargetChunk::default(),
             restarts: BTreeMap::new(),
             answered_restarts: ChunkValues::default(),
-            instances: BTreeMap::new(),
+            instances: BTreeMap::new(),warned: BTreeMap::new(),
         }))
     }
 
@@ -88,7 +91,7 @@ impl ObservedTargets {
         is_changed |= self.serving.set(target, report.is_some_and(|report| report.serving));
         is_changed |=
             self.failing.set(target, report.is_some_and(|report| report.progress.is_failing()));
-        is_changed |= self.set_instances(target, report);
+        is_changed |= self.set_instances(target, report);is_changed |= self.set_warned(target, report);
         is_changed |= self.warm.set(target, report.is_some_and(is_warm));
         is_changed |= self.releases.replace(target, report.map(|report| &report.release));
 
@@ -125,6 +128,21 @@ impl ObservedTargets {
         let mut is_changed = false;
         self.instances.retain(|service, targets| {
             is_changed |= targets.replace(target, tallies.get(service));
+            !targets.is_empty()
+        });
+        is_changed
+    }
+
+    fn set_warned(&mut self, target: u32, report: Option<&Report>) -> bool {
+        let warnings = report.into_iter().flat_map(Report::warnings);
+        let kinds: Vec<_> = warnings.map(|(_, warning)| warning.condition()).collect();
+        for kind in &kinds {
+            self.warned.entry(*kind).or_default();
+        }
+
+        let mut is_changed = false;
+        self.warned.retain(|kind, targets| {
+            is_changed |= targets.set(target, kinds.contains(kind));
             !targets.is_empty()
         });
         is_changed

@@ -1,6 +1,6 @@
 //! A condition as the rules find it: with a typed cause, and without words.
 
-use swell_records::{
+use swell_records::{fleet::observation::InstanceWarning, 
     certificate::HostName,
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
@@ -55,6 +55,9 @@ pub enum Cause {
     },
     TargetsUnreachable(TargetSample),
     DiskFull(TargetSample),
+    /// A warning of an instance on the first of `targets`.
+    Instance { deployment: DeploymentId, service: ServiceName, warning: InstanceWarning, targets: TargetSample },
+    IsolationReduced(TargetSample),
     Server {
         id: u64,
         info: ServerInfo,

@@ -119,14 +119,15 @@ fn of_fleet<T: ReadTables>(tables: &T) -> Result<Vec<Finding>, TablesError> {
     tables.for_each(Scan::all(), |deployment: Deployment| deployments.push(deployment))?;
 
     let mut found = Vec::new();
-    for deployment in &deployments {
+    let mut restricted = RoaringBitmap::new();
+for deployment in &deployments {
         let health = DeploymentHealth::of(tables, deployment, &connected)?;
-        missed |= health.targets(TargetHealth::Unreachable) & &away;
+        missed |= health.targets(TargetHealth::Unreachable) & &away;if let Some(targets) = health.warned.get(&ConditionKind::IsolationReduced) { restricted |= targets; }
         found.extend(of_deployments::find(tables, deployment, &health)?);
     }
 
     let kind = ConditionKind::TargetsUnreachable;
-    found.extend(of_targets(tables, &missed, kind, Cause::TargetsUnreachable)?);
+    found.extend(of_targets(tables, &missed, kind, Cause::TargetsUnreachable)?);let kind = ConditionKind::IsolationReduced; found.extend(of_targets(tables, &restricted, kind, Cause::IsolationReduced)?);
     Ok(found)
 }
 

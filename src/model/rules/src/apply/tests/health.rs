@@ -33,7 +33,7 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
         state: if serving { InstanceState::Serving } else { InstanceState::Unhealthy },
         restarts,
         has_data: false,
-        fails_probe: false,
+        fails_probe: false, warnings: Vec::new(),
     };
 
     let failure = Some(TargetFailure {
