@@ -427,8 +427,8 @@ async fn serves(address: SocketAddr) -> Result<()> {
 
 /// Throughput and latency of one run of wrk.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Load {
-    per_second: f64,
+pub struct Load {
+    pub per_second: f64,
     p99_ms: f64,
 }
 
@@ -447,7 +447,8 @@ fn users_script() -> String {
     )
 }
 
-async fn load(wrk: &Path, script: &Path, url: &str, quick: bool) -> Result<Load> {
+/// Runs wrk against `url`.
+pub async fn load(wrk: &Path, script: &Path, url: &str, quick: bool) -> Result<Load> {
     let seconds = if quick { 1 } else { 8 };
     let mut command = Command::new(wrk);
     command

@@ -13,6 +13,7 @@ mod cache;
 mod canary;
 mod cluster;
 mod container;
+mod dev;
 mod distribution;
 mod etcd;
 mod failover;
@@ -21,6 +22,7 @@ mod fleet;
 mod gateway;
 mod goal;
 mod history;
+mod instance;
 mod process;
 mod projects;
 mod report;
@@ -46,7 +48,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// The name and the description of each benchmark.
-const BENCHES: [(&str, &str); 17] = [
+const BENCHES: [(&str, &str); 18] = [
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
     (
@@ -71,6 +73,10 @@ const BENCHES: [(&str, &str); 17] = [
     ),
     ("gateway", "requests a second through the gateway, beside HAProxy and nginx"),
     ("history", "a server after 30 days beside its first day: start, requests, memory, snapshot"),
+    (
+        "instance",
+        "a private instance: requests a second beside the host's network, start beside podman",
+    ),
     (
         "projects",
         "six real projects, built twice with one index in reach, and deployed; PROJECTS=c,java selects",
@@ -153,6 +159,11 @@ fn run() -> Result<()> {
         quick,
     };
 
+    if name == "instance" {
+        // Before the runtime, whose threads inherit the namespace.
+        instance::enter_own_network()?;
+    }
+
     let runtime = if name.starts_with("writes") || name == "fleet" || name == "distribution" {
         one_thread()?
     } else {
@@ -199,6 +210,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "fleet3" => fleet::three_servers::run(setup, Report::new("fleet3")).await,
         "gateway" => gateway::run(setup, Report::new("gateway")).await,
         "history" => history::run(setup, Report::new("history")).await,
+        "instance" => instance::run(setup, Report::new("instance")).await,
         "projects" => projects::run(setup, Report::new("projects")).await,
         "restore" => restore::run(setup, Report::new("restore")).await,
         "start" => start::run(setup, Report::new("start")).await,

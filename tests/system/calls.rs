@@ -98,7 +98,8 @@ fn only_a_listed_pipeline_calls_an_internal_service_and_its_calls_roll_a_bad_rel
         for host in [API, "api.billing.production", "billing.test"] {
             assert_eq!(ask(public, host, "/").unwrap().0, 404, "{host}");
         }
-        assert!(ask(vault, "any", "/").is_err());
+        let status = ask(vault, "any", "/").map_or(0, |(status, _)| status);
+        assert_eq!(status, 0, "the connection is closed without an answer");
     });
 }
 

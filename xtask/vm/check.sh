@@ -187,6 +187,60 @@ check_upgrade() {
     check_units
 }
 
+# deploy NAME: creates a pipeline, and deploys the directory of its name without a build.
+deploy() {
+    swell repo create "$1" 2> /dev/null
+    swell pipeline create "$1" --repo "$1" > /dev/null
+    swell artifact push "$1" "/mnt/$1" --file "/mnt/$1/swell.toml" --commit "$(printf %040d 1)"
+    swell deploy "$1" -e production || fail "$1 was not deployed"
+}
+
+# answers SERVICE.PIPELINE TEXT
+answers() { [ "$(busybox wget -q -O - --header "Host: $1.production" http://10.0.0.1/)" = "$2" ]; }
+
+check_private_image() {
+    step 'an image on a private network'
+    swell image import /mnt/nginx --name nginx
+    deploy site
+    eventually 'the gateway serves it' answers web.site 'Welcome to nginx!'
+    master=$(processes 'nginx: master')
+    for kind in net pid user; do
+        [ "$(readlink "/proc/$master/ns/$kind")" != "$(readlink "/proc/1/ns/$kind")" ] || fail "it shares the $kind namespace"
+    done
+    contains "its root's id on the target" "$(ps -o uid= -p "$master")" '[1-9]'
+
+    systemctl stop swell-agent
+    answers web.site 'Welcome to nginx!' || fail 'it does not serve without the agent'
+    systemctl start swell-agent
+    nft flush ruleset
+    eventually 'it serves after the rules were flushed' answers web.site 'Welcome to nginx!'
+    equal 'the instance is still' "$(processes 'nginx: master')" "$master"
+
+    swell undeploy site -e production --yes
+    eventually 'no interface or rule is left' is_empty traces_of_networks
+}
+
+restart_agent() {
+    systemctl daemon-reload
+    systemctl restart swell-agent
+}
+
+check_first_unit() {
+    step "existing releases under the agent's unit of 0.1.0"
+    deploy notes
+    cp /mnt/first-agent.service /etc/systemd/system/swell-agent.service
+    restart_agent
+    kill -KILL $(processes 'busybox httpd -f -h .*/state')
+    for service in plain image; do
+        eventually "$service starts again, and adds to its data" answers "$service.notes" ..
+    done
+    contains 'the remedy' "$(swell doctor 2>&1 || true)" 'swell-agent\.service'
+
+    rm /etc/systemd/system/swell-agent.service
+    restart_agent
+    swell undeploy notes -e production --yes
+}
+
 check_removal() {
     step undeploy
     contains "the service's control group" "$(traces)" '/groundswell/agent/.*/hello~'
@@ -221,6 +275,8 @@ else
         exec sleep infinity
     fi
 fi
+check_private_image
+check_first_unit
 check_removal
 trap - EXIT
 echo 'all checks passed'

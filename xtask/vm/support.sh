@@ -81,6 +81,11 @@ traces_of_builds() {
     ls -A /var/lib/swell/runner/attempts
 }
 
+traces_of_networks() {
+    ip -brief link show type veth
+    nft list ruleset
+}
+
 # Lists the traces of builds and services. The units' own directories are left out, because they
 # stay mounted while the units run.
 traces() {

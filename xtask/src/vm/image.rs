@@ -18,7 +18,7 @@ pub const SUITE: &str = "bookworm";
 
 /// The packages to install in addition to apt's own dependencies. The kernel's package requires an
 /// initramfs generator, although it boots from NVMe without one.
-const PACKAGES: &str = "systemd,systemd-sysv,linux-image-cloud-amd64,tiny-initramfs,mount,e2fsprogs,git,libseccomp2,procps,busybox";
+const PACKAGES: &str = "systemd,systemd-sysv,linux-image-cloud-amd64,tiny-initramfs,mount,e2fsprogs,git,libseccomp2,procps,busybox,iproute2,nftables";
 
 /// Settings that are copied from this machine's apt, because its sources may be unreachable without
 /// them.

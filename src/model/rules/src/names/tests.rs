@@ -5,10 +5,10 @@
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
     domain::{Exposure, Frontend, GatewayFrontend, Hosts},
-    fleet::{EnvironmentAction, GatewayId, RegisteredGateway},
+    fleet::{EnvironmentAction, RegisteredGateway},
     rollout::Purpose,
 };
-use swell_values::{service::ServedServices, testing::name};
+use swell_values::{ids::GatewayId, service::ServedServices, testing::name};
 
 use super::*;
 use crate::testing::World;
