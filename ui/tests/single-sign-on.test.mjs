@@ -166,7 +166,13 @@ async function checks({ cluster, browser, check }) {
     const page = await signIn(open, "grace", ["platform", "shop"], "/ui/cluster");
     await shows(page.getByRole("table", { name: "People" }), "grace@example.com");
     const session = await copySession(page);
+    const stream = await fetch(`${origin}/v1/events`, { headers: { ...session, accept: "text/event-stream" } });
+    assert.match(stream.headers.get("content-type"), /event-stream/);
+    let isCut = false;
+    Promise.allSettled([stream.text()]).then(() => (isCut = true));
+
     provider.accounts.grace.groups = ["shop"];
+    await until("the stream that she opened as an administrator is cut", () => isCut);
     await until("she is no administrator", async () => (await statusOf("/v1/people", session)) === 403);
 
     const personal = { authorization: `Bearer ${await cluster.addToken("grace@example.com", "member")}` };

@@ -1,11 +1,11 @@
 //! Tests, driven through commands, of whom a token proves after sign-ins and renewals.
 
-use swell_records::{
+use swell_records::{fleet::Environment, protection::{Protection, ProtectionAction}, tables::key, 
     person::{Claims, IdentityProvider, Person, PersonAction, RenewalResult},
     restore::RestoreAction,
     token::{BrowserSession, Grant, Token, TokenAction},
 };
-use swell_values::{
+use swell_values::{testing::name, 
     digest::Digest,
     ids::TokenId,
     principal::Role,
@@ -14,7 +14,7 @@ use swell_values::{
 
 use super::sign_ins::SIGN_INS_MAX;
 use crate::{
-    testing::World,
+    testing::{FILE, World},
     token::{
         holder::tokens_of,
         proof::{Finding, Proof, Usage},
@@ -223,4 +223,30 @@ fn restore_ends_every_session_and_suspends_tokens() {
         [None, Some(Role::Developer)]
     );
     assert!(token(&world, PERSONAL).ended_sessions.contains(&session));
+}
+
+fn after_removal_of_lin(protection: Protection) -> Protection {
+    let (mut world, _) = World::with_fleet(1, FILE);
+    world.ok(set_provider(ISSUER));
+    world.ok(sign_in(claims(), SIGN_IN));
+    world.ok(ProtectionAction::Protect { environment: name("production"), protection, why: None });
+    world.ok(PersonAction::Remove { name: LIN.into(), why: None });
+    world.get::<Environment>(key("production")).policy.protection
+}
+
+#[test]
+fn removed_person_leaves_all_protections_and_opens_none() {
+    let only_lin = || [LIN.to_owned()].into();
+    let left = after_removal_of_lin(Protection {
+        approvals: 1,
+        approvers: only_lin(),
+        uploaders: only_lin(),
+        operators: only_lin(),
+        ..Protection::default()
+    });
+    assert_eq!(Vec::from_iter(left.approvers), ["lin@example.com (removed)"]);
+    assert!(left.uploaders.is_empty() && left.operators.is_empty());
+
+    let left = after_removal_of_lin(Protection { operators: only_lin(), ..Protection::default() });
+    assert!(left.is_set() && !left.operators.contains(LIN));
 }

@@ -8,7 +8,7 @@ use swell_records::{
     },
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{BlockReason, RolloutHead, RolloutState},
-    tables::Tables,
+    tables::{SCAN_RECORDS_MAX, Scan, Tables},
     token::grant::joined,
 };
 use swell_values::{
@@ -135,6 +135,38 @@ fn waiting<T: Tables>(
     let rollout = open_head(context, id, RefusedStep::Start)?;
     let environment = context.environment(&rollout.environment)?;
     Ok((rollout, environment))
+}
+
+/// Takes a person out of all protections, so that the next holder of the name inherits nothing.
+pub(crate) fn remove_person<T: Tables>(context: &mut Context<'_, T>, name: &str) -> Result<(), RuleError> {
+    for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
+        let before = &environment.policy.protection;
+        let after = without_person(before, name);
+        let subject = Subject::Environment(environment.name.clone());
+        if context.edited(&subject, EventKind::EnvironmentEdited, settings(before), settings(&after)) {
+            environment.policy.protection = after;
+            environment.revision = context.index;
+            context.tables.put(&environment)?;
+        }
+    }
+    Ok(())
+}
+
+/// An empty list of approvers admits every developer, and an empty protection is none. In those
+/// cases the person is replaced by a name that nobody can have.
+fn without_person(before: &Protection, name: &str) -> Protection {
+    let nobody = || format!("{name} (removed)");
+    let mut after = before.clone();
+    if after.approvers.remove(name) && after.approvers.is_empty() {
+        after.approvers.insert(nobody());
+    }
+    if after.uploaders.remove(name) && !after.is_set() {
+        after.uploaders.insert(nobody());
+    }
+    if after.operators.remove(name) && !after.is_set() {
+        after.operators.insert(nobody());
+    }
+    after
 }
 
 fn protect<T: Tables>(
