@@ -65,7 +65,7 @@ pub struct SecretView {
     pub pipeline: Option<String>,
     /// The general value, and the values that override it in specific environments.
     pub entries: Vec<SecretEntryView>,
-    /// Releases that run with the secret. Null in lists.
+    /// Releases that run with the secret, in the order in which to rotate it. Null in lists.
     pub usages: Option<Vec<SecretUsageView>>,
 }
 

@@ -368,7 +368,7 @@ async fn rotate(
     let mut text = String::new();
     let ended: Result<Exit> = async {
         let mut outcome = Exit::Done;
-        while let Some((pipeline, environment)) = remaining.first().copied() {
+        while let Some((pipeline, environment)) = next_to_rotate(&answer.view, &remaining) {
             let request = CreateRotation {
                 pipeline: parse(pipeline)?,
                 environment: parse(environment)?,
@@ -376,7 +376,7 @@ async fn rotate(
                 why: Some(why.clone()),
             };
             let mut rotation = client.send(api::create_rotation(&request)).await?;
-            remaining.pop_first();
+            remaining.remove(&(pipeline, environment));
             if let Some(event) = awaited_event(&rotation.view) {
                 text += &format!("{pipeline} in {environment} gets the new version when {event}\n");
                 // The old version is still in use, so a script must not go on to revoke it.
@@ -431,6 +431,14 @@ async fn rotate(
         || text,
     )?;
     Ok(exit)
+}
+
+/// The first remaining deployment in the server's order, which has staging before production.
+fn next_to_rotate<'a>(secret: &'a SecretView, remaining: &BTreeSet<(&'a str, &'a str)>) -> Option<(&'a str, &'a str)> {
+    let usages = secret.usages.iter().flatten();
+    usages
+        .map(|usage| (usage.pipeline.as_str(), usage.environment.as_str()))
+        .find(|deployment| remaining.contains(deployment))
 }
 
 fn warn_of_remaining(context: &Context, id: &SecretId, remaining: &BTreeSet<(&str, &str)>) {

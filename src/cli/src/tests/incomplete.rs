@@ -75,6 +75,17 @@ async fn rotation_that_is_interrupted_names_remaining_deployments() {
 }
 
 #[tokio::test]
+async fn rotation_goes_in_the_order_of_the_server() {
+    let server = Fake::start(|seen| match (seen.method.as_str(), seen.path.as_str()) {
+        ("POST", "/v1/secrets") => secret(&["shop", "billing"], true),
+        _ => rotating(seen, &["shop"]),
+    })
+    .await;
+    let said = typed(&server.addr, &[ROTATE, &["--detach"]].concat()).run().await;
+    assert_eq!(said.json()["remaining"][0]["pipeline"], "billing");
+}
+
+#[tokio::test]
 async fn rotation_of_a_shared_value_is_resumed_by_environment() {
     let server = Fake::start(|seen| rotating(seen, &["billing", "shop"])).await;
     let running = typed(&server.addr, &ROTATE[..5]);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swell_pipeline_file::{SecretUse, Service};
 use swell_records::{
     build::{Build, Cause},
-    fleet::{is_member, target_of},
+    fleet::{Environment, is_member, target_of},
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, deployment_key, deployments_with_accessories},
@@ -342,7 +342,7 @@ pub struct Usage {
 }
 
 /// Lists the releases that pin `secret` and are either running or waiting for their rollout. Only
-/// pipelines in the secret's scopes are searched.
+/// pipelines in the secret's scopes are searched. The order is that in which to try a new value.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -378,16 +378,41 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
                     || deployment.stable.as_ref() == Some(&release)
                     || coming.contains(&release);
                 let is_outdated = counts && !current.is_some_and(|current| current.is(pin));
-                found.push(Usage {
+                let stage = Stage::of(tables, &release, environment)?;
+found.push((stage, Usage {
                     environment: environment.clone(),
                     release,
                     version,
                     is_outdated,
-                });
+                }));
             }
         }
     }
-    Ok(found)
+
+    found.sort_by_key(|(stage, _)| *stage);
+    Ok(found.into_iter().map(|(_, usage)| usage).collect())
+}
+
+/// How late an environment gets a change. Staging sorts before production.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Stage {
+    is_protected: bool,
+    /// The length of the chain of environments that it follows.
+    depth: usize,
+}
+
+impl Stage {
+    fn of<T: ReadTables>(tables: &T, release: &ReleaseId, name: &EnvironmentName) -> Result<Self, TablesError> {
+        let environment: Option<Environment> = tables.get(&key(name.as_str()))?;
+        let is_protected = environment.is_some_and(|found| found.policy.protection.is_set());
+
+        let release: Option<Release> = tables.get(&release_key(release))?;
+        let depth = release.map_or(0, |Release { file, .. }| {
+            let followed = |name: &EnvironmentName| file.deploy_to(name).follows;
+            std::iter::successors(followed(name), followed).take(file.deploy.len()).count()
+        });
+        Ok(Self { is_protected, depth })
+    }
 }
 
 /// Whether the release of `usage` gets the value that is specific to `environment`, rather than the

@@ -591,3 +591,26 @@ fn rotation_that_has_not_started_outlives_a_rollback() {
     let copy = deploy_next(&mut world);
     assert_eq!(given(&world, &copy), Some(2));
 }
+
+#[test]
+fn rotation_reaches_staging_before_the_environment_that_follows_it() {
+    let text = "[service.web]\ncommand = ['web']\nsecrets = { DB = 'db' }\n\
+        [deploy.staging]\n[deploy.production]\nfollows = 'staging'\n";
+    let (mut world, file) = World::with_fleet(1, text);
+    world.ok(EnvironmentAction::Create { name: name("staging"), selector: [].into(), policy: Default::default() });
+    world.ok(set(None, shop()));
+    let release = world.deployed(1, &file);
+    world.ok(RolloutAction::Create {
+        environment: name("staging"),
+        release,
+        purpose: Deploy,
+        why: None,
+        if_plan: None,
+        force: false,
+        options: Default::default(),
+    });
+
+    let found = usages(&world.tables, &world.get(key("db"))).unwrap();
+    let order = Vec::from_iter(found.iter().map(|usage| usage.environment.as_str()));
+    assert_eq!(order, ["staging", "production"]);
+}
