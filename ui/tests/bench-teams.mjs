@@ -49,7 +49,7 @@ async function growSite(cluster) {
   await createMany(cluster, size.people, async (number, post) => {
     const name = `person-${number}`;
     cluster.tokens[name] = (await post("/v1/tokens", { name, role: "member" })).token;
-    await post("/v1/grants", { grantee: name, role: "developer", team: `team-${number % size.teams}` });
+    await post("/v1/grants", { grantee: name, role: "developer", scope: { team: `team-${number % size.teams}` } });
   });
 
   console.error("the first rollouts");

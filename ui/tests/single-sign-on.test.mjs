@@ -133,6 +133,10 @@ async function checks({ cluster, browser, check }) {
     await page.getByLabel("Code").fill(code.toLowerCase());
     await page.keyboard.press("Enter");
     assert.match((await login).stdout, /as member:lin@example.com/);
+    assert.match(
+      (await run(cluster.program, ["whoami"], terminal)).stdout,
+      /groups: shop\n.*group:shop +developer +team default/s,
+    );
 
     const helper = `credential.helper=!${cluster.program} git-credential`;
     const push = () => run("git", ["-c", helper, "push", `${origin}/git/shop`, "main"], terminal);

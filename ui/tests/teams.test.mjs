@@ -25,7 +25,7 @@ suite("teams", async ({ cluster, check }) => {
     await act(admin, "Create team", { Name: "payments", Owner: "olga" });
     await act(admin, "Transfer pipeline", { Pipeline: "checkout" });
     await admin.getByRole("link", { name: "checkout" }).waitFor();
-    await cluster.post("/v1/grants", { grantee: "mia", role: "viewer", team: "payments" });
+    await cluster.post("/v1/grants", { grantee: "mia", role: "viewer", scope: { team: "payments" } });
 
     const member = await open("/ui/pipelines/checkout", { as: "mia" });
     const build = (disabled) => member.getByRole("button", { name: "Build", disabled }).waitFor();
@@ -38,6 +38,9 @@ suite("teams", async ({ cluster, check }) => {
     await build(false);
     await act(owner, "Revoke", {}, owner.getByRole("row", { name: "mia Developer" }));
     await build(true);
+
+    await act(owner, "Add member", { "Person, group or service account": "Mia" });
+    await shows(owner, "Mia (no account or token yet)");
 
     await act(owner, "Create service account", { Name: "ci" });
     await act(owner, "Create token");

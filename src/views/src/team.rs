@@ -1,14 +1,14 @@
 //! Builds the view of a team, and adds the team to the views of what it owns.
 
 use swell_api::{
-    access::team::TeamView,
+    access::team::{GrantView, TeamView},
     pipeline::{PipelineView, RepositoryView},
 };
-use swell_records::{
+use swell_records::{person::Person, token::TokenByName, 
     pipeline::Pipeline,
     repository::{Ref, Repository},
-    tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError},
-    team::{Grant, Owned, Scope, ServiceAccount, Team},
+    tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    team::{Grant, Grantee, Owned, Scope, ServiceAccount, Team},
 };
 use swell_rules::team::apply::owned_by;
 
@@ -28,9 +28,22 @@ pub fn team_view<T: ReadTables>(tables: &T, team: Team) -> Result<TeamView, Tabl
             }
         }
     }
-    view.grants = grants.into_iter().map(Into::into).collect();
+    view.grants = grant_views(tables, grants)?;
     view.service_accounts = accounts.into_iter().map(Into::into).collect();
     Ok(view)
+}
+
+/// A grant, marked if its grantee may be misspelled.
+pub fn grant_view<T: ReadTables>(tables: &T, grant: Grant) -> Result<GrantView, TablesError> {
+    let Grantee::Person(name) = &grant.grantee else { return Ok(grant.into()) };
+    let tokens: Vec<TokenByName> = tables.scan(&Scan::prefix(key(name.as_str())), 1)?;
+    let unknown_person = tokens.is_empty() && Person::get(tables, name)?.is_none();
+    Ok(GrantView { unknown_person, ..grant.into() })
+}
+
+/// The [`grant_view`] of each grant.
+pub fn grant_views<T: ReadTables>(tables: &T, grants: Vec<Grant>) -> Result<Vec<GrantView>, TablesError> {
+    grants.into_iter().map(|grant| grant_view(tables, grant)).collect()
 }
 
 /// A pipeline with its team.

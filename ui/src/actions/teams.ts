@@ -147,7 +147,7 @@ export const addGrant = (team: string): Action => ({
     ...flags("--env", texts.environments),
   ],
   async run({ texts: { grantee = "", pipeline, environments }, choice }, headers) {
-    const grant = { grantee, role: choice as Grant["role"], ...scopeOf(team, pipeline), environments: listOf(environments) };
+    const grant = { grantee, role: choice as Grant["role"], scope: scopeOf(team, pipeline), environments: listOf(environments) };
     await api.POST("/v1/grants", { body: grant, headers });
     return { done: `${grantee} has the role ${choice}.` };
   },
@@ -162,7 +162,7 @@ export const revokeGrant = (team: string, { grantee, role, pipeline }: Grant): A
   danger: true,
   command: () => ["grant", "rm", grantee, role, ...scopeFlag(team, pipeline)],
   async run(_, headers) {
-    await api.POST("/v1/grants/revoke", { body: { grantee, role, ...scopeOf(team, pipeline) }, headers });
+    await api.POST("/v1/grants/revoke", { body: { grantee, role, scope: scopeOf(team, pipeline) }, headers });
     return { done: `${grantee} no longer has the role ${role}.` };
   },
 });

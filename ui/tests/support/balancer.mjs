@@ -9,7 +9,10 @@ export async function balance(cluster, choose) {
   const target = (request) => ({ host: "127.0.0.1", port: Number(choose(request).split(":")[1]) });
   const server = http.createServer((request, response) => {
     const { method, url: path, headers } = request;
-    const relay = (answer) => answer.pipe(response.writeHead(answer.statusCode, answer.headers));
+    const relay = (answer) => {
+      response.writeHead(answer.statusCode, answer.headers).flushHeaders();
+      answer.on("error", () => response.destroy()).pipe(response);
+    };
     request.pipe(http.request({ ...target(request), method, path, headers }, relay)).on("error", () => response.destroy());
   });
   server.on("upgrade", (request, near) => {

@@ -59,6 +59,8 @@ pub struct GrantView {
     pub pipeline: Option<String>,
     /// If present, the role holds only in these environments. The grantee is otherwise a viewer.
     pub environments: Option<Vec<String>>,
+    /// Whether the grantee is a person's name that no account and no token has yet.
+    pub unknown_person: bool,
 }
 
 impl From<Grant> for GrantView {
@@ -68,6 +70,7 @@ impl From<Grant> for GrantView {
             role: Open::Known(role),
             team: None,
             pipeline: None,
+unknown_person: false,
             environments: environments.map(|all| all.iter().map(ToString::to_string).collect()),
         };
         match scope {
@@ -145,10 +148,10 @@ pub struct CreateTeam {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EditTeam {
-    /// What is added.
+    /// Environments, domains and sources that the team may use from now on.
     #[serde(default)]
     pub allow: TeamAllowance,
-    /// What is taken away first.
+    /// Those that it may no longer use. An entry that is also in `allow` stays allowed.
     #[serde(default)]
     pub deny: TeamAllowance,
 }
@@ -176,7 +179,22 @@ pub struct CreateServiceAccount {
     pub role: Option<TeamRole>,
 }
 
-/// A grant to add. It needs exactly one of `team`, `pipeline` and `all_teams`.
+/// What a grant applies to. It needs exactly one of its fields.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GrantScope {
+    /// A team, with all that it owns.
+    #[schema(value_type = Option<String>)]
+    pub team: Option<TeamName>,
+    /// A single pipeline.
+    #[schema(value_type = Option<String>)]
+    pub pipeline: Option<PipelineName>,
+    /// Every team, including later ones.
+    #[serde(default)]
+    pub all_teams: bool,
+}
+
+/// A grant to add.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddGrant {
@@ -184,22 +202,15 @@ pub struct AddGrant {
     pub grantee: String,
     /// The role to grant.
     pub role: TeamRole,
-    /// Team on which the role is granted.
-    #[schema(value_type = Option<String>)]
-    pub team: Option<TeamName>,
-    /// Pipeline on which the role is granted.
-    #[schema(value_type = Option<String>)]
-    pub pipeline: Option<PipelineName>,
-    /// Whether the role is granted on every team.
-    #[serde(default)]
-    pub all_teams: bool,
+    /// What the role applies to.
+    pub scope: GrantScope,
     /// The only environments in which the role holds. Default: no limit.
     #[serde(default)]
     #[schema(value_type = Vec<String>)]
     pub environments: Vec<EnvironmentName>,
 }
 
-/// The grants to remove. It needs exactly one of `team`, `pipeline` and `all_teams`.
+/// The grants to remove.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeGrant {
@@ -207,15 +218,8 @@ pub struct RevokeGrant {
     pub grantee: String,
     /// The only role to remove. Default: all roles.
     pub role: Option<TeamRole>,
-    /// Team from which the grantee is removed. Without `role`, this includes its pipelines.
-    #[schema(value_type = Option<String>)]
-    pub team: Option<TeamName>,
-    /// Pipeline from which the grantee is removed.
-    #[schema(value_type = Option<String>)]
-    pub pipeline: Option<PipelineName>,
-    /// Whether the grants on every team are meant.
-    #[serde(default)]
-    pub all_teams: bool,
+    /// What the roles apply to. Without `role`, a team includes its pipelines.
+    pub scope: GrantScope,
 }
 
 /// Selection of grants.

@@ -8,6 +8,7 @@ use swell_values::principal::Role;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::open::Open;
+use crate::{access::team::GrantView};
 
 /// A token of a person or machine.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -102,6 +103,11 @@ pub struct WhoamiView {
     pub token_id: String,
     /// Time at which the token expires.
     pub expires_at: u64,
+    /// Groups that the identity provider last reported. Null if the holder has no account there.
+    pub groups: Option<Vec<String>>,
+    /// The grants that apply to the holder, including those of groups.
+    #[serde(default)]
+    pub grants: Vec<GrantView>,
 }
 
 /// Code with which one browser can sign in as the holder of a token.

@@ -7,7 +7,7 @@ use crate::{
     failure::{Exit, Result},
     output::table,
 };
-use swell_api::access::team::{AddGrant, GrantFilter, GrantView, RevokeGrant};
+use swell_api::access::team::{AddGrant, GrantFilter, GrantScope, GrantView, RevokeGrant};
 use swell_client::{Answer, api};
 use swell_records::team::TeamRole;
 use swell_values::ids::{EnvironmentName, PipelineName, TeamName};
@@ -22,7 +22,7 @@ pub enum GrantCommand {
         /// Role to give: viewer, developer, operator or owner
         role: TeamRole,
         #[command(flatten)]
-        scope: GrantScope,
+        scope: ScopeArgs,
         /// Give the role only in this environment; repeat it for each environment
         #[arg(long = "env", short = 'e', value_name = "NAME")]
         environments: Vec<EnvironmentName>,
@@ -39,14 +39,14 @@ pub enum GrantCommand {
         /// Role to take away [default: all roles, with --team also those on the team's pipelines]
         role: Option<TeamRole>,
         #[command(flatten)]
-        scope: GrantScope,
+        scope: ScopeArgs,
     },
 }
 
 /// What a grant applies to.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-pub struct GrantScope {
+pub struct ScopeArgs {
     /// Team to which the role applies
     #[arg(long, value_name = "NAME")]
     team: Option<TeamName>,
@@ -58,13 +58,18 @@ pub struct GrantScope {
     all_teams: bool,
 }
 
+impl From<ScopeArgs> for GrantScope {
+    fn from(ScopeArgs { team, pipeline, all_teams }: ScopeArgs) -> Self {
+        Self { team, pipeline, all_teams }
+    }
+}
+
 /// Runs `swell grant`.
 pub async fn run(context: &Context, command: GrantCommand) -> Result<Exit> {
     let client = context.client()?;
     match command {
         GrantCommand::Add { grantee, role, scope, environments } => {
-            let GrantScope { team, pipeline, all_teams } = scope;
-            let body = AddGrant { grantee, role, team, pipeline, all_teams, environments };
+            let body = AddGrant { grantee, role, scope: scope.into(), environments };
             let Answer { view, value } = client.send(api::add_grant(&body)).await?;
             context.output.result(&value, || text(vec![view]))?;
         }
@@ -74,8 +79,7 @@ pub async fn run(context: &Context, command: GrantCommand) -> Result<Exit> {
             context.output.result(&json!({ "items": items }), || text(grants))?;
         }
         GrantCommand::Rm { grantee, role, scope } => {
-            let GrantScope { team, pipeline, all_teams } = scope;
-            let body = RevokeGrant { grantee: grantee.clone(), role, team, pipeline, all_teams };
+            let body = RevokeGrant { grantee: grantee.clone(), role, scope: scope.into() };
             client.send(api::revoke_grant(&body)).await?;
 
             let what = role.map_or_else(|| "roles".to_owned(), |role| format!("role {role}"));
@@ -99,7 +103,8 @@ pub fn text(grants: Vec<GrantView>) -> String {
             Some(names) if names.is_empty() => "none".to_owned(),
             Some(names) => names.join(", "),
         };
-        [grant.grantee, grant.role.to_string(), scope, environments]
+        let note = if grant.unknown_person { " (no account or token yet)" } else { "" };
+[grant.grantee + note, grant.role.to_string(), scope, environments]
     });
     table(["WHO", "ROLE", "ON", "ENVIRONMENTS"], rows, "no grants; add one with `swell grant add`")
 }

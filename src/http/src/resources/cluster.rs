@@ -6,13 +6,14 @@ use crate::{
     app::App, auth::caller::Caller, enforcement::authentication::token_of, problem::Problem,
 };
 use swell_api::{access::token::WhoamiView, cluster::ClusterView, open::Open};
-use swell_records::{
+use swell_records::{person::Person, 
     build::Runner,
     cluster::Cluster,
     fleet::connected,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan},
     token::next_machine_expiry,
 };
+use swell_rules::access::Rights;
 use swell_system::clock::unix_ms;
 use swell_values::units::Timestamp;
 
@@ -65,5 +66,10 @@ pub async fn whoami(
     let token = token_of(&app, &caller)?;
     let token_id = token.id().to_string();
     let expires_at = token.expires_at.0;
-    Ok(Json(WhoamiView { role: Open::Known(caller.role), name: caller.name, token_id, expires_at }))
+
+let view = app.node.view();
+let person = if caller.role.is_person() { Person::get(&view, &caller.name)? } else { None };
+let groups = person.map(|person| Vec::from_iter(person.groups));
+let grants = Rights::load(&view, &caller)?.grants().iter().cloned().map(Into::into).collect();
+Ok(Json(WhoamiView { role: Open::Known(caller.role), name: caller.name, token_id, expires_at, groups, grants }))
 }

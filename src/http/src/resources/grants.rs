@@ -12,13 +12,13 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
-use swell_api::access::team::{AddGrant, GrantFilter, GrantView, RevokeGrant};
+use swell_api::access::team::{AddGrant, GrantFilter, GrantScope, GrantView, RevokeGrant};
 use swell_records::{
     tables::{Key, key},
     team::{Grant, Grantee, Scope, TeamAction},
 };
 use swell_rules::access::{Permission, Resource};
-use swell_values::ids::{PipelineName, TeamName};
+use swell_views::team::{grant_view, grant_views};
 
 /// Lists the grants on everything that the caller can see, by grantee.
 #[utoipa::path(
@@ -39,7 +39,7 @@ pub async fn list(
             rights.allows(view, Permission::Read, &Resource::from(&grant.scope))
         })?;
 
-        let items = grants.into_iter().map(GrantView::from).collect();
+        let items = grant_views(view, grants)?;
         let next =
             last.map(|last| format!("{},{},{}", last.role, last.scope.subject(), last.grantee));
         Ok(Json(Page { items, next, as_of: view.applied() }))
@@ -71,15 +71,16 @@ pub async fn add(
     guards: Guards,
     Body(wanted): Body<AddGrant>,
 ) -> Result<Answer<GrantView>, Problem> {
-    let AddGrant { grantee, role, team, pipeline, all_teams, environments } = wanted;
+    let AddGrant { grantee, role, scope, environments } = wanted;
     let grant = Grant {
         grantee: grantee_of(&grantee)?,
-        scope: scope_of(team, pipeline, all_teams)?,
+        scope: scope_of(scope)?,
         role,
         environments: (!environments.is_empty()).then(|| environments.into_iter().collect()),
     };
     let outcome = app.propose(caller, guards, TeamAction::Grant(Box::new(grant.clone()))).await?;
-    Ok(Answer::read(&app.node.view(), GrantView::from(grant), None).after(&outcome))
+    let view = app.node.view();
+Ok(Answer::read(&view, grant_view(&view, grant)?, None).after(&outcome))
 }
 
 /// Takes roles away from a person, a group or a service account, with immediate effect.
@@ -94,7 +95,7 @@ pub async fn revoke(
     Body(wanted): Body<RevokeGrant>,
 ) -> Result<StatusCode, Problem> {
     let grantee = grantee_of(&wanted.grantee)?;
-    let scope = scope_of(wanted.team, wanted.pipeline, wanted.all_teams)?;
+    let scope = scope_of(wanted.scope)?;
     app.propose(caller, guards, TeamAction::Revoke { grantee, scope, role: wanted.role }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -104,11 +105,7 @@ pub(super) fn grantee_of(text: &str) -> Result<Grantee, Problem> {
         .map_err(|error| Problem::unprocessable(error.to_string(), "correct the name"))
 }
 
-fn scope_of(
-    team: Option<TeamName>,
-    pipeline: Option<PipelineName>,
-    all_teams: bool,
-) -> Result<Scope, Problem> {
+fn scope_of(GrantScope { team, pipeline, all_teams }: GrantScope) -> Result<Scope, Problem> {
     match (team, pipeline, all_teams) {
         (Some(team), None, false) => Ok(Scope::Team(team)),
         (None, Some(pipeline), false) => Ok(Scope::Pipeline(pipeline)),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use swell_pipeline_file::PipelineFile;
-use swell_records::{
+use swell_records::{access::{Forbidden, Lack}, 
     event::{DataKey, EventKind},
     image::{ImageByName, find_stored},
     pipeline::{AllowedSources, Pipeline, Source},
@@ -66,6 +66,11 @@ pub fn implied_team<T: ReadTables>(
         rights.check(tables, Permission::Read, &Resource::Repository(repository.clone()))?;
         return Ok(Owned::Repository(repository.clone()).team(tables)?.unwrap_or_default());
     }
+
+if !rights.allows(tables, Permission::ReadSite, &Resource::Site)? {
+let forbidden = Forbidden { permission: Permission::Create, subject: Subject::Cluster, environment: None, lack: Lack::Membership };
+return Err(Rejection::Forbidden(Box::new(forbidden)).into());
+}
 
     let mut joined_team = None;
     let mut allowed = BTreeSet::new();

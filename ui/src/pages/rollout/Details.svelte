@@ -49,10 +49,12 @@
       <dt>Replaced by</dt>
       <dd><a class="link" href={to.rollout(rollout.preempted_by)}>{rollout.preempted_by}</a></dd>
     {/if}
-    <dt>Targets</dt>
-    <dd>{number(rollout.total)}, at most {number(rollout.max_unavailable)} unavailable</dd>
-    <dt>May fail</dt>
-    <dd>{rollout.max_failures > 0 ? plural(rollout.max_failures, "target") : "No target"}</dd>
+    {#if rollout.total > 0}
+      <dt>Targets</dt>
+      <dd>{number(rollout.total)}, at most {number(rollout.max_unavailable)} unavailable</dd>
+      <dt>May fail</dt>
+      <dd>{rollout.max_failures > 0 ? plural(rollout.max_failures, "target") : "No target"}</dd>
+    {/if}
     {#if rollout.irreversible}
       <dt>Irreversible</dt>
       <dd>A failing gate pauses this rollout instead of rolling back.</dd>

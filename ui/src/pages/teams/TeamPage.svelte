@@ -40,7 +40,10 @@
           <Table label="Members" columns={["Member", "Role", "Pipelines", "Environments", "Actions"]}>
             {#each grants as grant}
               <tr>
-                <th scope="row">{grant.grantee}</th>
+                <th scope="row">
+                  {grant.grantee}
+                  {#if grant.unknown_person}<span class="muted">(no account or token yet)</span>{/if}
+                </th>
                 <td>{words(grant.role)}</td>
                 <td class={{ muted: !grant.pipeline }}>{grant.pipeline ?? "All"}</td>
                 <td class={{ muted: !grant.environments }}>{grant.environments?.join(", ") ?? "All"}</td>

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use swell_records::{
+use swell_records::{secret::SecretAction, 
     command::Action,
     domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site},
     fleet::EnvironmentAction,
@@ -419,4 +419,15 @@ fn without_teams_an_administrator_creates_a_lost_pipeline_again() {
     assert_eq!(world.refused(create.clone()), "exists");
     admin(&mut world, create);
     assert!(default_team_sees_blog(&world));
+}
+
+#[test]
+fn refusals_of_a_first_day_say_what_is_missing() {
+    let mut world = world();
+    let newcomer = Principal::new(Role::Member, "nora");
+    let refusal = crate::ownership::implied_team(&world.tables, &newcomer, None).unwrap_err();
+    assert!(refusal.to_string().contains("you need a role in a team"), "{refusal}");
+
+    let shared = SecretAction::Revoke { id: name("db"), version: 1, why: None };
+    assert!(world.by(Role::Member, "paula", shared).unwrap_err().hint().contains("--pipeline"));
 }
