@@ -10,7 +10,7 @@ use std::{
 
 use futures::StreamExt as _;
 use reqwest::{Method, RequestBuilder, Response};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_tungstenite::tungstenite::{self, client::IntoClientRequest as _};
 
 use crate::harness::{Dev, SWELL, git, text};
@@ -26,6 +26,7 @@ pub const END: &str = "that-is-all";
 
 /// Ends a stream whose reader may not even see [`END`].
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 /// No record has this revision, so a command is authorized and then changes nothing.
 const NO_REVISION: &str = "\"999999999\"";
 
@@ -114,25 +115,29 @@ impl Site {
         if caller == "anonymous" { request } else { request.bearer_auth(self.value(caller)) }
     }
 
-    /// Sends `METHOD PATH [BODY]`, again if the server is busy.
+    /// Sends `METHOD PATH [BODY]`, and polls until the server's limits admit it.
     pub async fn call(&self, caller: &str, request: &str) -> Answer {
-        let (method, rest) = request.split_once(' ').unwrap();
-        let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
-
-        for _ in 0..100 {
-            let answer = match method {
-                "FOLLOW" => self.follow(caller, path).await,
-                "WEBSOCKET" => self.websocket(caller, path).await,
-                "CLONE" => self.git_clone(caller, path),
-                "PUSH" => self.git_push(caller, path),
-                _ => self.plain(caller, method.parse().unwrap(), path, body).await,
-            };
+        let deadline = Instant::now() + super::SOON;
+        let mut tries = tokio::time::interval(POLL_EVERY);
+        while tries.tick().await < deadline {
+            let answer = self.send(caller, request).await;
             if answer.status != 429 && !(answer.status == 503 && answer.text.contains("busy")) {
                 return answer;
             }
-            tokio::time::sleep(Duration::from_millis(200)).await;
         }
         panic!("the server stays too busy for {request}");
+    }
+
+    async fn send(&self, caller: &str, request: &str) -> Answer {
+        let (method, rest) = request.split_once(' ').unwrap();
+        let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
+        match method {
+            "FOLLOW" => self.follow(caller, path).await,
+            "WEBSOCKET" => self.websocket(caller, path).await,
+            "CLONE" => self.git_clone(caller, path),
+            "PUSH" => self.git_push(caller, path),
+            _ => self.plain(caller, method.parse().unwrap(), path, body).await,
+        }
     }
 
     async fn plain(&self, caller: &str, method: Method, path: &str, body: &str) -> Answer {

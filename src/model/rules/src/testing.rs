@@ -2,6 +2,8 @@
 
 #![allow(missing_docs, clippy::unwrap_used)]
 
+mod usual_role;
+
 use std::{cell::Cell, collections::BTreeMap};
 
 use roaring::RoaringBitmap;
@@ -153,16 +155,11 @@ impl World {
         }
     }
 
-    /// A command by the developer Ada. She acts as an administrator for what is no developer's or
-    /// operator's business, so tests of permissions name their principal with `by`.
+    /// A command by Ada, in the usual role for its kind. Tests of permissions use `by`.
     pub fn command(&mut self, action: impl Into<Action>) -> Command {
         self.now.0 += 1000;
         let action = action.into();
-        let mut principal = Principal::new(Role::Developer, "ada");
-        let checked = crate::authorization::check(&self.tables, &principal, &action);
-        if matches!(checked, Err(RuleError::Rejected(why)) if why.code() == "forbidden") {
-            principal.role = Role::Admin;
-        }
+        let principal = Principal::new(usual_role::of(&action), "ada");
         Command {
             action,
             principal,
