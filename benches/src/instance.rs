@@ -37,6 +37,8 @@ pub fn enter_own_network() -> Result<()> {
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let podman = installed("podman", "podman")?;
+    // crun, the other runtime of podman, refuses machines with both versions of cgroups.
+    installed("runc", "runc")?;
     let wrk = installed("wrk", "wrk")?;
     report.versions(&[
         ("podman", version(&podman, &["-v"]).await?),
@@ -85,7 +87,7 @@ async fn measure_starts(
     let folder = cluster.folder.path();
     let podman = |line: &str| {
         let mut command = Command::new("podman");
-        command.current_dir(folder).arg("--root").arg(folder.join("podman"));
+        command.current_dir(folder).args(["--runtime=runc", "--root"]).arg(folder.join("podman"));
         output(command.arg("--storage-opt=overlay.skip_mount_home=true").args(line.split(' ')))
     };
     // podman names an image after its path, so that path must be a valid name.

@@ -133,7 +133,6 @@ impl Addresses {
         }
 
         let mut update = AddressUpdate {
-            state_version: assignments.state_version(),
             names: None,
             detached: BTreeSet::new(),
             targets: self.targets.since(sent.targets),

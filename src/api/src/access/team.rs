@@ -60,6 +60,7 @@ pub struct GrantView {
     /// If present, the role holds only in these environments. The grantee is otherwise a viewer.
     pub environments: Option<Vec<String>>,
     /// Whether the grantee is a person's name that no account and no token has yet.
+    #[serde(default)]
     pub unknown_person: bool,
 }
 
@@ -70,7 +71,7 @@ impl From<Grant> for GrantView {
             role: Open::Known(role),
             team: None,
             pipeline: None,
-unknown_person: false,
+            unknown_person: false,
             environments: environments.map(|all| all.iter().map(ToString::to_string).collect()),
         };
         match scope {

@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 use swell_records::fleet::PortRange;
 use swell_values::{digest::Digest, ids::DeploymentId};
 
-use crate::desired::StateVersion;
-
 /// The names of one deployment, in lower case and without a final dot.
 pub type DeploymentNames = BTreeMap<String, Destination>;
 
@@ -38,7 +36,6 @@ pub struct Names {
 /// What an agent knows about the rest of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AddressBook {
-    pub state_version: StateVersion,
     pub names: Names,
     /// The addresses of all targets, including this one.
     pub targets: BTreeSet<IpAddr>,
@@ -47,8 +44,6 @@ pub struct AddressBook {
 impl AddressBook {
     /// Applies the next update of a session.
     pub fn apply(&mut self, update: AddressUpdate) {
-        self.state_version = update.state_version;
-
         if let Some(mut names) = update.names {
             for deployment in update.detached {
                 let Some(known) = self.names.deployments.remove(&deployment) else { continue };
@@ -73,7 +68,6 @@ impl AddressBook {
 /// A change of an [`AddressBook`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressUpdate {
-    pub state_version: StateVersion,
     /// `None` if they are unchanged.
     pub names: Option<Names>,
     /// Deployments that also keep their earlier names, which a restored cluster may have lost.

@@ -24,7 +24,7 @@ pub(crate) fn follow<T: Tables>(
             && stored.rollout == deployment.rollout
             && stored.detached == deployment.detached
     });
-    if is_unchanged || deployment.pipeline.is_accessory() {
+    if is_unchanged {
         return Ok(());
     }
 
@@ -63,6 +63,11 @@ pub fn exposures<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
 ) -> Result<BTreeMap<ServiceName, Exposure>, TablesError> {
+    // An accessory is reached directly.
+    if deployment.pipeline.is_accessory() {
+        return Ok(BTreeMap::new());
+    }
+
     let mut found = Vec::new();
     let mut has_siblings = false;
     for Release { file, .. } in present_releases(tables, deployment)? {
