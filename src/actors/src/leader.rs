@@ -34,7 +34,7 @@ use swell_records::{
     command::ClusterAction,
     pipeline::Pipeline,
     rejection::Rejection,
-    rollout::OpenRollout,
+    rollout::{DeploymentByPipeline, OpenRollout},
     tables::{ReadTables, Scan, TablesError},
     trigger::Trigger,
 };
@@ -436,6 +436,13 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         }
         controllers.push(Controller::Pipeline(pipeline.name));
     })?;
+    view.for_each(Scan::all(), |place: DeploymentByPipeline| {
+        if place.pipeline.is_accessory() {
+            controllers.push(Controller::Pipeline(place.pipeline));
+        }
+    })?;
+    // An accessory has one actor for all of its environments.
+    controllers.dedup();
     view.for_each(Scan::all(), |trigger: Trigger| {
         controllers.extend(Controller::of_trigger(trigger.pipeline))
     })?;

@@ -187,6 +187,12 @@ pub fn actor_failure(failure: &ActorFailure) -> String {
 pub fn block(reason: &BlockReason) -> String {
     match reason {
         BlockReason::Rollout(id) => format!("rollout {id} is at work in this environment"),
+        BlockReason::Accessory { accessory, rollout: Some(id) } => {
+            format!("the accessory {accessory} is being deployed by {id}")
+        }
+        BlockReason::Accessory { accessory, rollout: None } => {
+            format!("the accessory {accessory} is not healthy; see `swell why {accessory}`")
+        }
         BlockReason::Restart => "targets are restarting in this environment".to_owned(),
         BlockReason::Recheck { rollout, is_held: false } => {
             format!("the release of {rollout} is being compared with the old one")
@@ -281,6 +287,7 @@ pub fn why(rollout: &RolloutHead) -> Option<String> {
         StartReason::Upload(branch) => {
             Some(format!("an upload claims to be of {branch}, which deploys automatically"))
         }
+        StartReason::NeededBy(deploy) => Some(format!("{deploy} needs this accessory")),
         StartReason::Follows(other) => Some(format!("{} follows {other}", rollout.environment)),
         StartReason::Watch { rollout: watched, evidence: found } => {
             let reversed =

@@ -4,9 +4,9 @@ use clap::{Parser, Subcommand};
 
 use super::{
     commands::{
-        act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy,
-        diff, domain, env, events, flag, fleet, forge, git_credential, git_remote, grant, history,
-        hold, image, init, instances, login, logs, maintenance, pipeline, plan, preview,
+        accessory, act, artifact, audit, backup, build, cert, changes, cluster, completion, config,
+        deploy, diff, domain, env, events, flag, fleet, forge, git_credential, git_remote, grant,
+        history, hold, image, init, instances, login, logs, maintenance, pipeline, plan, preview,
         reconfigure, repo, restart, rollback, run, secret, service_account, sso, status, task,
         team, test_results, token, trigger, undeploy, upgrade, validate, why,
     },
@@ -59,6 +59,9 @@ pub enum Command {
     Deploy(deploy::DeployArgs),
     /// Changes run-time settings without a build and follows the rollout
     Reconfigure(reconfigure::ReconfigureArgs),
+    /// Lists the databases and caches beside an application, and applies their changes
+    #[command(subcommand)]
+    Accessory(accessory::AccessoryCommand),
     /// Returns an environment to its last good release and follows the rollout
     Rollback(rollback::RollbackArgs),
     /// Stops a pipeline in an environment: its routes go first, then its instances

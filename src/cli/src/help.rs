@@ -13,7 +13,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
         &["pipeline", "repo", "forge", "trigger", "build", "retry", "tests", "artifact", "image"],
     ),
     ("Deploy", &["plan", "deploy", "reconfigure", "undeploy", "flag", "run", "task"]),
-    ("Instances", &["restart", "scale", "move"]),
+    ("Instances", &["restart", "scale", "move", "accessory"]),
     ("Watch", &["status", "logs", "history", "diff", "events"]),
     ("Steer a rollout", &["preview", "approve", "promote", "pause", "resume"]),
     ("In an incident", &["why", "changes", "rollback", "abort", "hold", "override-freeze"]),

@@ -27,7 +27,10 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("tasks", "id") => pattern(&format!("j{NUMBER}")),
         ("why", "id") => pattern(&format!("[br]{NUMBER}")),
         ("releases", "id") | ("rollbacks", "to") | (_, "release") => {
-            pattern(&format!("{NAME}@{NUMBER}"))
+            pattern(&format!(r"{NAME}(\+{NAME})?@{NUMBER}"))
+        }
+        ("pipelines", "name") | (_, "pipeline") => {
+            json!({ "pattern": format!(r"^{NAME}(\+{NAME})?$"), "maxLength": NAME_BYTES_MAX })
         }
         ("builds", "state") => states(&BuildState::ALL.map(BuildState::name)),
         ("rollouts", "state") => states(&RolloutState::ALL.map(RolloutState::name)),
@@ -50,8 +53,8 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         | (_, "team")
         | (
             _,
-            "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted"
-            | "hook_secret" | "token_secret" | "submodule_repo",
+            "name" | "to" | "environment" | "service" | "target" | "hosted" | "hook_secret"
+            | "token_secret" | "submodule_repo",
         ) => {
             json!({ "pattern": format!("^{NAME}$"), "maxLength": NAME_BYTES_MAX })
         }

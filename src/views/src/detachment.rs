@@ -68,9 +68,10 @@ fn hint(comparison: &Comparison) -> String {
         (false, false) => "",
     };
     let DeploymentId { pipeline, environment } = deployment;
+    let verb = if pipeline.is_accessory() { "accessory apply" } else { "deploy" };
     format!(
         "{create}repeat later pushes and changes of secrets, and run \
-         `swell deploy {pipeline} -e {environment}`; or undeploy it"
+         `swell {verb} {pipeline} -e {environment}`; or undeploy it"
     )
 }
 

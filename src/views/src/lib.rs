@@ -1,6 +1,7 @@
 //! Builds those responses of the API that read state or ask a rule. Their types are in the crate
 //! `api`, which clients share. A view decides nothing.
 
+pub mod accessory;
 pub mod build;
 pub mod build_reason;
 mod calls;

@@ -28,7 +28,7 @@ use swell_values::{
 };
 use swell_wire::{distribution::spread_time, routing::traffic::RecentTotals};
 
-use crate::{plan_traffic, targets::target_set};
+use crate::{accessory::accessory_warnings, plan_traffic, targets::target_set};
 
 /// The plan of a rollout of `release` to `environment`.
 pub fn plan_view<T: ReadTables>(
@@ -188,6 +188,7 @@ fn warnings<T: ReadTables>(
         )
     }));
     warnings.extend(data_warnings(tables, release, environment)?);
+    warnings.extend(accessory_warnings(tables, release, environment)?);
     warnings.extend(release_changes(tables, environment, release)?.iter().map(change_warning));
 
     let history = TaskHistory::load(tables, &id.pipeline, environment)?;

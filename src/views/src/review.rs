@@ -106,6 +106,11 @@ impl Parts {
             images["service"][name.as_str()] = json!(digest);
         }
 
+        for (name, accessory) in &mut file.accessory {
+            let digest = accessory.pinned.take().map(|image| image.digest);
+            images["accessory"][name.as_str()] = json!(digest);
+        }
+
         let pins = ReleaseSecrets::load(tables, &release.id)?.pins;
         Ok(Self { settings: json!(file), secrets: json!(pins.get(environment)), images })
     }

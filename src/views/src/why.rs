@@ -2,6 +2,7 @@
 
 use swell_api::reason;
 use swell_records::{
+    accessory::apply_command,
     rollout::{Deployment, Rollout, StartReason, TargetSample, deployment_key},
     tables::{ReadTables, TablesError},
 };
@@ -15,10 +16,11 @@ pub fn circumstance_hint<T: ReadTables>(
 ) -> Result<Option<String>, TablesError> {
     let release = &rollout.release;
     let environment = &rollout.environment;
-    let deploy = format!(
-        "`swell deploy {} -e {environment} --release {}`",
-        release.pipeline, release.number
-    );
+    let deploy = if release.pipeline.is_accessory() {
+        format!("`{}`", apply_command(&rollout.deployment_id()))
+    } else {
+        format!("`swell deploy {} -e {environment} --release {}`", release.pipeline, release.number)
+    };
     let Some(deployment) =
         tables.get::<Deployment>(&deployment_key(environment, &rollout.pipeline))?
     else {

@@ -189,11 +189,16 @@ impl Reconciler for PipelineReconciler {
     }
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
-        let pipeline: Option<Pipeline> = context.node.view().get(&key(self.name.as_str()))?;
+        let owner = self.name.owner();
+        let pipeline: Option<Pipeline> = context.node.view().get(&key(owner.as_str()))?;
         let Some(pipeline) = pipeline else { return Ok(Requeue::Done) };
         // A failure to read pushes must not delay the stragglers' steps.
-        let considered = self.consider_moved(context, &pipeline).await;
-        let considered = self.unless_full(considered);
+        let considered = if self.name.is_accessory() {
+            Ok(true)
+        } else {
+            let considered = self.consider_moved(context, &pipeline).await;
+            self.unless_full(considered)
+        };
         let NextSteps { actions, is_more_expected } =
             self.stragglers.next(&context.node.view(), &self.name)?;
         for action in actions {

@@ -146,7 +146,8 @@ impl LeaderProjections {
                 affected.rollouts.insert(rollout.id, !rollout.state.is_end());
             }
             Change::Deployment(deployment)
-                if deployment.is_catching_up()
+                if deployment.pipeline.is_accessory()
+                    || deployment.is_catching_up()
                     || deployment.open_restart().is_some()
                     || deployment.warm_until().is_some() =>
             {

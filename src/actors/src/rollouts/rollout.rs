@@ -179,7 +179,9 @@ impl RolloutReconciler {
             });
         }
 
-        if decision.waits_for == Some(WaitReason::Upgrade) {
+        if let Some(WaitReason::Upgrade | WaitReason::Blocked(BlockReason::Accessory { .. })) =
+            decision.waits_for
+        {
             return Ok(Step::Wait(Requeue::After(PLAN_AGAIN_AFTER)));
         }
         if matches!(decision.waits_for, Some(WaitReason::Blocked(BlockReason::Promotion(_)))) {

@@ -161,7 +161,7 @@ impl Policy {
     }
 
     pub(crate) fn grant_of(&self, pipeline: &PipelineName) -> Grant {
-        self.grant.get(pipeline).cloned().unwrap_or_default()
+        self.grant.get(&pipeline.owner()).cloned().unwrap_or_default()
     }
 
     /// What the private instances of `pipeline` may connect to despite the filter.
@@ -188,6 +188,7 @@ impl Policy {
         service: &Service,
         own_data: &Path,
     ) -> Result<(), Refusal> {
+        let pipeline = &pipeline.owner();
         let grant = self.grant_of(pipeline);
         let refuse = |what: String, instead: &str, setting: String| {
             Err(Refusal {

@@ -196,7 +196,9 @@ impl<'a> View<'a> {
 
     /// Whether all files of `release`, the desired one, are on the disk.
     pub fn has_files(&self, release: &DesiredRelease) -> bool {
-        self.on_disk.contains(&release.artifact) && !self.lacks_layers
+        // Every member is assigned an accessory's release, but only one runs it.
+        let needs_none = release.services.is_empty() && release.release.pipeline.is_accessory();
+        needs_none || self.on_disk.contains(&release.artifact) && !self.lacks_layers
     }
 
     /// The instances that are not leaving.

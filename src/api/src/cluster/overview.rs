@@ -1,13 +1,13 @@
 //! The API's overview: the conditions, the work in progress, and a page of pipelines.
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::PipelineName;
+use swell_values::ids::{ACCESSORY_SEPARATOR, PipelineName};
 use utoipa::{IntoParams, ToSchema};
 
 use super::ConditionView;
 use crate::{
     build::BuildView,
-    fleet::{DeploymentView, EnvironmentView},
+    fleet::{DeploymentView, EnvironmentView, accessory::AccessoryView},
     rollout::RolloutView,
 };
 
@@ -55,6 +55,10 @@ pub struct OverviewPipelineView {
     pub last_build: Option<BuildView>,
     /// The pipeline's deployments, by environment. Each has only the newest entry of its history.
     pub deployments: Vec<DeploymentView>,
+    /// The pipeline's accessories, by environment and name.
+    #[serde(default)]
+    #[schema(required)]
+    pub accessories: Vec<AccessoryView>,
 }
 
 /// Filters of the overview.
@@ -75,8 +79,9 @@ pub struct OverviewQuery {
 }
 
 impl OverviewQuery {
-    /// Whether the query selects the pipeline `name`.
+    /// Whether the query selects the pipeline `name`, or the pipeline of the accessory `name`.
     pub fn matches(&self, name: &str) -> bool {
+        let name = name.split(ACCESSORY_SEPARATOR).next().unwrap_or(name);
         self.pipeline.as_ref().is_none_or(|wanted| wanted.as_str() == name)
             && self.search.as_ref().is_none_or(|text| name.contains(text.as_str()))
     }

@@ -1,5 +1,6 @@
 //! The API's views of environments, deployments, targets and runners.
 
+pub mod accessory;
 pub mod detachment;
 pub mod distribution;
 pub mod failure;

@@ -2,6 +2,7 @@
 //! the helpers that several of them use.
 
 // Building and deploying.
+pub mod accessory;
 pub mod act;
 pub mod build;
 pub mod deploy;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{health, or_dash, poll};
+use super::{accessory, health, or_dash, poll};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -179,14 +179,20 @@ impl Overview {
             }
         }
 
-        let typed = view
-            .pipelines
-            .iter_mut()
-            .flat_map(|pipeline| std::mem::take(&mut pipeline.deployments));
-        let raw = items(&mut answer["pipelines"])
-            .into_iter()
-            .flat_map(|mut pipeline| items(&mut pipeline["deployments"]));
-        let mut both: Vec<(DeploymentView, Value)> = typed.zip(raw).collect();
+        let mut both: Vec<(DeploymentView, Value)> = Vec::new();
+        for (pipeline, mut raw) in view.pipelines.iter_mut().zip(items(&mut answer["pipelines"])) {
+            let own = std::mem::take(&mut pipeline.deployments);
+            both.extend(own.into_iter().zip(items(&mut raw["deployments"])));
+
+            for (accessory, mut raw) in
+                pipeline.accessories.iter().zip(items(&mut raw["accessories"]))
+            {
+                let mut deployment = raw["deployment"].take();
+                deployment["accessory"] =
+                    json!({ "state": raw["state"], "changes": raw["changes"] });
+                both.push((accessory.deployment.clone(), deployment));
+            }
+        }
         both.sort_by(|(a, _), (b, _)| {
             (&a.environment, &a.pipeline).cmp(&(&b.environment, &b.pipeline))
         });
@@ -220,6 +226,7 @@ impl Overview {
             Some(format!("\n{} {}\n", rollout.id, traffic::figures(rollout)?))
         }));
         out += &health::alerts(deployments);
+        out.extend(view.pipelines.iter().map(|one| accessory::notices(&one.accessories)));
         out.extend(
             view.conditions
                 .iter()
@@ -358,7 +365,7 @@ async fn other_rollouts(client: &Client, view: &OverviewView) -> Result<Vec<Answ
     let filter = RolloutFilter { state: Some("open".to_owned()), ..Default::default() };
     let mut open = client.list_all(api::list_rollouts(&filter)).await?;
     open.retain(|rollout| {
-        view.pipelines.iter().any(|listed| rollout.view.pipeline == listed.name)
+        view.pipelines.iter().any(|listed| accessory::owner(&rollout.view.pipeline) == listed.name)
             && view.rollouts.iter().all(|listed| rollout.view.id != listed.id)
     });
     Ok(open)

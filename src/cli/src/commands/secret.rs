@@ -12,7 +12,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
 use super::{
-    LIST_MAX, first_items,
+    LIST_MAX, accessory, first_items,
     secret_name::{self, SecretArgs},
 };
 use crate::{
@@ -421,6 +421,7 @@ async fn rotate(
         .map(|(pipeline, environment)| json!({ "pipeline": pipeline, "environment": environment }))
         .collect();
     let exit = ended.map_err(|failure| failure.with_field("remaining", remaining.clone()))?;
+    text.extend(pending_accessories(&answer.view).into_iter().map(|line| line + "\n"));
     let text = if text.is_empty() {
         format!("no release runs with an older version of {id}\n")
     } else {
@@ -507,6 +508,7 @@ fn to_rotate<'a>(
         .usages
         .iter()
         .flatten()
+        .filter(|usage| !is_accessory(&usage.pipeline))
         .filter(|usage| (usage.outdated || is_yet_to_be_set) && is_meant(&usage.environment));
     usages.map(|usage| (usage.pipeline.as_str(), usage.environment.as_str())).collect()
 }
@@ -526,6 +528,20 @@ fn outdated(secret: &SecretView) -> BTreeSet<(&str, &str)> {
     usages.map(|usage| (usage.pipeline.as_str(), usage.environment.as_str())).collect()
 }
 
+fn is_accessory(pipeline: &str) -> bool {
+    accessory::owner(pipeline) != pipeline
+}
+
+/// A line for each accessory that runs with an older version. No rotation restarts an accessory.
+fn pending_accessories(secret: &SecretView) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (name, environment) in outdated(secret).into_iter().filter(|(name, _)| is_accessory(name)) {
+        let apply = format!("swell accessory apply {name} --env {environment}");
+        lines.push(format!("{name} keeps an older version until you run `{apply}`"));
+    }
+    lines
+}
+
 fn how_to_roll_out(secret: &SecretView) -> String {
     format!(
         "releases still run with an older version; `swell secret rotate {} --keep-value` rolls the current one out",
@@ -540,8 +556,11 @@ fn show(
 ) -> Result<()> {
     let secret = &answer.view;
     context.output.result(&answer.value, || text(secret))?;
-    if !outdated(secret).is_empty() {
+    if outdated(secret).iter().any(|(pipeline, _)| !is_accessory(pipeline)) {
         context.output.progress(how_to_roll_out(secret));
+    }
+    for line in pending_accessories(secret) {
+        context.output.progress(line);
     }
     Ok(())
 }

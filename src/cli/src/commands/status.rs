@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{
-    distribution,
+    accessory, distribution,
     overview::{self, Filter, Overview},
     pipeline::skipped_pushes,
     placements, skipped_deploys,
@@ -69,8 +69,9 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
         if id.parse::<ReleaseId>().is_ok() {
             return release(context, &id).await;
         }
-        let pipeline = client.send(api::get_pipeline(&id)).await?;
-        let mut overview = Overview::read(&client, Filter::Pipeline(&id)).await?;
+        let name = accessory::owner(&id);
+        let pipeline = client.send(api::get_pipeline(name)).await?;
+        let mut overview = Overview::read(&client, Filter::Pipeline(name)).await?;
         let PipelineView { skipped_pushes: skipped, newest_release, failure, .. } = pipeline.view;
         let failing = failure.map(|why| format!("\nfailing: {why}\n")).unwrap_or_default();
         let not_deployed = skipped_deploys::text(&client, newest_release.as_deref()).await;

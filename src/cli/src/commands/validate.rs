@@ -33,7 +33,10 @@ pub fn run(context: &Context, args: ValidateArgs) -> Result<Exit> {
         Ok(file) => (Some(file), Vec::new()),
         Err(problems) => (None, problems),
     };
-    let notes = file.as_ref().map(data_notes).unwrap_or_default();
+    let notes = file
+        .as_ref()
+        .map(|file| [data_notes(file), accessory_notes(file)].concat())
+        .unwrap_or_default();
     let value =
         json!({ "file": name, "valid": file.is_some(), "problems": problems, "notes": notes });
     let notes: String = notes.iter().flat_map(|note| ["note: ", note.as_str(), "\n"]).collect();
@@ -67,6 +70,20 @@ fn data_notes(file: &PipelineFile) -> Vec<String> {
 
     if !notes.is_empty() {
         notes.push("each target has a different data directory; nothing copies data".to_owned());
+    }
+    notes
+}
+
+/// What may surprise the author of a file with accessories.
+fn accessory_notes(file: &PipelineFile) -> Vec<String> {
+    let mut notes = Vec::new();
+    for (name, _) in file.accessory.iter().filter(|(_, accessory)| accessory.data.is_empty()) {
+        notes.push(format!("{name} has no `data`, so it may start empty on any target"));
+    }
+    for (name, service) in &file.service {
+        if !service.is_private() && !file.accessory.is_empty() {
+            notes.push(format!("{name} is on the host's network, where accessories have no names"));
+        }
     }
     notes
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{choose, events, health, skipped_deploys, status};
+use super::{accessory, choose, events, health, skipped_deploys, status};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -58,9 +58,18 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
 async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     let client = context.client()?;
     // Report a mistyped name as an unknown pipeline, not as a pipeline that runs nowhere.
-    let pipeline = client.send(api::get_pipeline(name)).await?.view;
+    let pipeline = client.send(api::get_pipeline(accessory::owner(name))).await?.view;
     let not_deployed = skipped_deploys::text(&client, pipeline.newest_release.as_deref()).await;
-    let (deployments, values) = Answer::unzip(choose::deployments(&client, Some(name)).await?);
+    let (mut deployments, mut values) =
+        Answer::unzip(choose::deployments(&client, Some(name)).await?);
+
+    // An accessory has none of its own, and an older server does not know them.
+    if let Ok(accessories) = client.send(api::list_accessories(name)).await {
+        let raw = accessories.value["items"].as_array().into_iter().flatten();
+        values.extend(raw.map(|accessory| accessory["deployment"].clone()));
+        deployments.extend(accessories.view.items.into_iter().map(|one| one.deployment));
+    }
+
     context.output.result(&json!({ "deployments": values }), || match deployments.as_slice() {
         [] => format!(
             "{name} is not deployed; `swell history {name}` lists its builds\n{not_deployed}"

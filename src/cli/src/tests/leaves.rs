@@ -130,6 +130,8 @@ pub fn fine(seen: &Seen) -> Reply {
         }
         (_, ["v1", "builds", ..] | ["v1", "pipelines", _, "artifacts"]) => build(),
         (_, ["v1", "rollouts", _, "review"]) => json!({ "release": { "id": "shop@12" } }),
+        (_, ["v1", "accessory-rollouts"]) => rollout(),
+        (_, ["v1", "pipelines", _, "accessories"]) => json!({ "items": [] }),
         (_, ["v1", "rotations"]) => json!({ "rollout": rollout(), "queued": false }),
         (_, ["v1", "rollouts" | "rollbacks" | "reconfigurations", ..]) => rollout(),
         (_, ["v1", "plans"]) => {
@@ -184,6 +186,8 @@ const RUNS: &[&[&str]] = &[
     &["build", "shop", "--verify"],
     &["deploy", "shop"],
     &["reconfigure", "shop", "--set", "LOG=a=b", "--unset", "OLD", "--file", "@/swell.toml"],
+    &["accessory", "ls", "shop"],
+    &["accessory", "apply", "shop+db"],
     &["rollback", "shop"],
     &["undeploy", "shop", "--env", "production"],
     &["preview", "r7"],

@@ -78,7 +78,7 @@ impl Selection {
             && self.by.as_ref().is_none_or(|name| {
                 event.principal.role.is_person() && event.principal.name == *name
             })
-            && self.pipeline.as_ref().is_none_or(|name| event.pipeline() == Some(name.as_str()))
+            && self.pipeline.as_ref().is_none_or(|name| event.is_about(name))
             && self.filter.matches(event)
     }
 }

@@ -45,7 +45,7 @@ pub async fn list(
     Params(query): Params<CommitQuery>,
 ) -> Result<Json<CommitsView>, Problem> {
     let pipeline: Pipeline = app.read_here(|view| {
-        existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))
+        existing(view, &key(name.owner().as_str()), || Subject::Pipeline(name.clone()))
     })?;
     let mut warning = None;
     let mut commits = match query {

@@ -42,7 +42,9 @@ pub async fn map(
     app.read(move |view| {
         if let Some(name) = &query.pipeline {
             rights.check(view, Permission::Read, &Resource::Pipeline(name.clone()))?;
-            existing::<Pipeline>(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
+            existing::<Pipeline>(view, &key(name.owner().as_str()), || {
+                Subject::Pipeline(name.clone())
+            })?;
         }
         let known: HashSet<&str> = query.known.iter().flat_map(|tags| tags.split('.')).collect();
         let only = rights.listed_pipelines(view, query.pipeline.as_ref())?;

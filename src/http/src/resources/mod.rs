@@ -1,5 +1,6 @@
 //! The handlers of the API, with one file for each kind of resource.
 
+pub mod accessories;
 pub mod analysis;
 pub mod artifact_imports;
 pub mod artifacts;

@@ -25,6 +25,7 @@ use swell_records::{
 use swell_rules::access::Rights;
 use swell_values::ids::PipelineName;
 use swell_views::{
+    accessory::accessory_views,
     build::brief_build,
     fleet::{deployment_view, environment_view},
 };
@@ -79,7 +80,7 @@ fn read(
     let listed = rights.listed_pipelines(view, query.pipeline.as_ref())?;
     let is_selected = |name: &PipelineName| {
         query.matches(name.as_str())
-            && listed.as_ref().is_none_or(|names| names.binary_search(name).is_ok())
+            && listed.as_ref().is_none_or(|names| names.binary_search(&name.owner()).is_ok())
     };
     let (names, next) = page_of_names(view, query, listed.as_deref(), &all.names)?;
     let mut conditions = all.conditions(view, rights, now)?;
@@ -122,6 +123,7 @@ fn read(
         let last_build = builds(app, view, newest.iter().map(|listed| listed.build.0))?.pop();
         let team = Owned::Pipeline(name.clone()).team(view)?.map(|team| team.to_string());
         pipelines.push(OverviewPipelineView {
+            accessories: accessory_views(view, &name, &connected)?,
             name: name.to_string(),
             team,
             last_build,
@@ -177,6 +179,7 @@ fn page_of_names(
         }
     };
 
+    names.retain(|name| !name.is_accessory());
     names.retain(|name| query.matches(name.as_str()) && Some(name) > after.as_ref());
     let next = (names.len() > limit).then(|| names[limit - 1].clone());
     names.truncate(limit);

@@ -48,7 +48,7 @@ pub async fn create(
 fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, Problem> {
     let CreateReconfiguration { pipeline, environment, file, variables, now, why } = wanted;
     let _: Pipeline =
-        existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+        existing(view, &key(pipeline.owner().as_str()), || Subject::Pipeline(pipeline.clone()))?;
     rollouts::check_unfrozen(view, &environment, "try again later")?;
 
     let deployment: Option<Deployment> = view.get(&deployment_key(&environment, &pipeline))?;

@@ -18,6 +18,7 @@ use swell_artifacts::segments::records::Order;
 use swell_pipeline_file::{PipelineFile, render_all};
 use swell_raft::View;
 use swell_records::{
+    accessory::AccessoryRejection,
     archive::ArchiveKind,
     pipeline::Pipeline,
     rejection::Rejection,
@@ -193,8 +194,12 @@ pub fn chosen(
 ) -> Result<ReleaseId, Problem> {
     // A mistyped pipeline must be reported as unknown, not as having no releases.
     let record: Pipeline =
-        existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+        existing(view, &key(pipeline.owner().as_str()), || Subject::Pipeline(pipeline.clone()))?;
     match wanted {
+        None if pipeline.is_accessory() => {
+            Err(Rejection::Accessory(Box::new(AccessoryRejection::NoPipeline(pipeline.clone())))
+                .into())
+        }
         Some(wanted) if wanted.pipeline != *pipeline => Err(Problem::unprocessable(
             format!("{wanted} is not a release of {pipeline}"),
             format!("`swell history {pipeline}` lists its releases"),

@@ -93,7 +93,7 @@ pub fn chosen_deployment(
     environment: Option<EnvironmentName>,
 ) -> Result<Deployment, Problem> {
     let _: Pipeline =
-        existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+        existing(view, &key(pipeline.owner().as_str()), || Subject::Pipeline(pipeline.clone()))?;
     let deployment = match environment {
         Some(environment) => {
             let subject = || Subject::Environment(environment.clone());

@@ -29,7 +29,7 @@ use swell_records::{
     fleet::{TargetByName, connected, is_member},
     health::TargetHealth,
     release::{Release, release_key},
-    rollout::Deployment,
+    rollout::{Deployment, accessories_of},
     tables::{ReadTables, key},
 };
 use swell_rules::{
@@ -73,7 +73,12 @@ pub async fn read(
     let start = LogStart::Tail { lines, age_max: query.since_ms.map(Millis) };
     let follow = query.follow;
     let environment = query.environment.clone();
-    let deployment = app.read(move |view| chosen_deployment(view, &pipeline, environment)).await?;
+    let service = query.service.clone();
+    let deployment = app
+        .read(move |view| {
+            with_service(view, chosen_deployment(view, &pipeline, environment)?, service)
+        })
+        .await?;
     let chosen = Resource::Deployment(deployment.id());
     app.read_here(|view| Ok(rights.check(view, Permission::ReadOutput, &chosen)?))?;
 
@@ -101,6 +106,17 @@ pub async fn read(
         .chain(rounds)
         .filter(move |entries| std::future::ready(follow || !entries.is_empty()));
     Ok(ndjson(entries.map(|entries| lines_of(&entries))))
+}
+
+/// The running accessory of `deployment` that is called `service`, or else `deployment` itself.
+fn with_service(
+    view: &View,
+    deployment: Deployment,
+    service: Option<ServiceName>,
+) -> Result<Deployment, Problem> {
+    let mut accessories = accessories_of(view, &deployment.id())?.into_iter();
+    let named = accessories.find(|one| one.is_in_use() && one.pipeline.accessory() == service);
+    Ok(named.unwrap_or(deployment))
 }
 
 fn lines_of(entries: &[ServiceLogEntry]) -> io::Result<Bytes> {

@@ -184,7 +184,7 @@ pub(super) fn observations(
         chunk.observed.into_iter().filter(|observed| observed.releases.get(index).is_some())
     {
         // An agent may report on a pipeline that this cluster never had.
-        if view.get::<Pipeline>(&key(pipeline.as_str()))?.is_some() {
+        if view.get::<Pipeline>(&key(pipeline.owner().as_str()))?.is_some() {
             let deployment = DeploymentId { pipeline, environment };
             let observed: Option<Observation> = view.get(&observation_key(&deployment, index))?;
             let has_environment =

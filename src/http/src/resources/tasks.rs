@@ -49,7 +49,8 @@ pub async fn list(
     let limit = page::limit(query.limit)?;
     let now = app.node.now();
     app.read(move |view| {
-        let _: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
+        let _: Pipeline =
+            existing(view, &key(name.owner().as_str()), || Subject::Pipeline(name.clone()))?;
         let mut histories: Vec<TaskHistory> =
             view.scan(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)?;
         histories.retain(|history| {

@@ -21,6 +21,9 @@ pub(super) fn read(value: Value<'_>) -> Option<Service> {
     let has_drain = stop.is_some_and(|stop| stop.get("drain").is_some());
     let mut service = Service::read(value, Some(ServiceNetwork::Private))?;
 
+    if service.is_private() {
+        service.network = ServiceNetwork::Private;
+    }
     if !has_start {
         service.start = Start::InPlace;
     }

@@ -10,7 +10,7 @@ use swell_values::{
 };
 
 use crate::{
-    Deploy, Diagnostic, PipelineFile, Probe, Service, Start, Strategy, Variable,
+    Deploy, Diagnostic, PipelineFile, Port, Probe, Service, Start, Strategy, Variable,
     read::{DIAGNOSTICS_MAX, nearest},
     variables,
 };
@@ -147,6 +147,11 @@ impl Checker<'_> {
 
         if self.file.service.contains_key(name) {
             self.contradiction(&path, format!("`{name}` is also a service"), "rename one of them");
+        }
+
+        for (port, _) in accessory.ports.iter().filter(|(_, port)| **port == Port::Auto) {
+            let message = "clients reach an accessory by its name and a fixed port";
+            self.contradiction(&format!("{path}.ports.{port}"), message, "write the port's number");
         }
 
         let refused = [

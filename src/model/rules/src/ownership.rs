@@ -45,7 +45,7 @@ pub(crate) fn team_of_release<T: ReadTables>(
     pipeline: &PipelineName,
     base: Option<&PipelineFile>,
 ) -> Result<TeamName, RuleError> {
-    match base.and_then(|base| base.service.values().next()) {
+    match base.and_then(|base| base.programs().next()) {
         Some(service) => Ok(service.team.clone()),
         None => Ok(team_of(tables, pipeline)?.name),
     }

@@ -25,6 +25,7 @@
 //! | 16 bound instances stay | `placement` | `DataStays` | |
 //! | 17 true health | `placement` | `ServicesCount` | |
 //! | drains without an outage | `placement` | `Handover` | |
+//! | accessories come first, and stay | `accessories` | `AccessoriesFirst` | |
 //! | time | `invariants/time` | `Clock`, `ClockConfirmation` | `WallClockAsMonotonic` |
 //! | newest reports | `invariants/fleet` | `ReportOrder` | `LateTruth` |
 //! | lost targets | `invariants/fleet` | `ConnectedIsNotLost` | |
@@ -41,6 +42,7 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used)]
 
+mod accessories;
 mod agent;
 mod asleep;
 mod coverage;

@@ -53,6 +53,8 @@ pub enum Check {
     DataStays,
     /// An instance that has lost its place runs until its replacement serves.
     Handover,
+    /// A deploy waits for its accessories.
+    AccessoriesFirst,
     /// Health counts the instances of each service, and not only targets.
     ServicesCount,
     /// A jump of the wall clock is not adopted as the cluster's time.

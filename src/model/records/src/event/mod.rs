@@ -7,7 +7,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    digest::Digest, event_seq::EventSeq, principal::Principal, secret::SecretId, subject::Subject,
+    digest::Digest,
+    event_seq::EventSeq,
+    ids::{ACCESSORY_SEPARATOR, PipelineName},
+    principal::Principal,
+    secret::SecretId,
+    subject::Subject,
     units::Timestamp,
 };
 
@@ -60,6 +65,12 @@ impl Event {
                 self.data.get(&DataKey::Pipeline).map(String::as_str).or_else(of_release)
             }
         }
+    }
+
+    /// Whether the event concerns `pipeline` or one of its accessories.
+    pub fn is_about(&self, pipeline: &PipelineName) -> bool {
+        let rest = self.pipeline().and_then(|name| name.strip_prefix(pipeline.as_str()));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(ACCESSORY_SEPARATOR))
     }
 
     /// Whether the event appears in the audit: actions of people, changes of tokens, uses of

@@ -11,6 +11,8 @@
 pub(crate) mod readiness;
 pub(crate) mod refusals;
 mod status;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

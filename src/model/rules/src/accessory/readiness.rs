@@ -9,7 +9,10 @@ use swell_records::{
     rollout::{BlockReason, Deployment, Purpose, RolloutHead},
     tables::{ReadTables, TablesError},
 };
-use swell_values::ids::ServiceName;
+use swell_values::{
+    check::{Check, is_enforced},
+    ids::ServiceName,
+};
 
 use super::{deployment_of, refusals};
 use crate::{health::DeploymentHealth, task::lifecycle::needs_migration};
@@ -53,7 +56,10 @@ pub(crate) fn of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Rea
     if !missing.is_empty() {
         return Ok(Readiness::Missing(missing));
     }
-    Ok(awaited.map_or(Readiness::Ready, Readiness::Waiting))
+    Ok(match awaited {
+        Some(reason) if is_enforced(Check::AccessoriesFirst) => Readiness::Waiting(reason),
+        _ => Readiness::Ready,
+    })
 }
 
 /// Each deploy tries to start an accessory only once.

@@ -457,6 +457,10 @@ impl Routes {
         pipeline: &PipelineName,
         environment: &EnvironmentName,
     ) -> BTreeSet<ServiceName> {
+        if pipeline.is_accessory() {
+            return BTreeSet::new();
+        }
+
         let Some(deployed) =
             self.deployments.get(pipeline).and_then(|known| known.get(environment))
         else {
