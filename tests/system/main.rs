@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod access;
+mod accessories;
 mod actors;
 mod alerts;
 mod backups;

@@ -59,6 +59,12 @@ fn describe(root: &Value, prefix: &str, schema: &Value, blocks: &mut Vec<String>
 
     blocks.push(table(&["Key", "Type", "Default", "Meaning"], rows));
     for (inner, header) in sections {
+        if header == "[accessory.NAME]" {
+            let about = "See [the guide](../guides/accessories.md), and the keys of a service.";
+            blocks.extend([format!("## `{header}`"), about.to_owned()]);
+            continue;
+        }
+
         // Some descriptions begin with the table's header.
         let about = description(inner);
         let about = match about.split_once("`: ") {

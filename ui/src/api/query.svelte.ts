@@ -1,5 +1,6 @@
 // The one way in which pages get data: a request that is repeated when its inputs change, an event concerns it, or a poll is due.
 import { untrack } from "svelte";
+import { ownerOf } from "../text/format";
 import { body, Problem, type Reply } from "./client";
 import { backoff, live } from "./live.svelte";
 import type { ServerEvent } from "./types";
@@ -114,5 +115,5 @@ export function about(...subjects: string[]) {
 
 /** Matches events that can change what a pipeline builds or runs. */
 export function affecting(pipeline: string, event: ServerEvent) {
-  return event.pipeline ? event.pipeline === pipeline : about("environment/", "target/")(event);
+  return event.pipeline ? ownerOf(event.pipeline) === ownerOf(pipeline) : about("environment/", "target/")(event);
 }

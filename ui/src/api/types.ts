@@ -8,6 +8,7 @@ type Answer<Path extends keyof paths> = paths[Path] extends {
   ? Body
   : never;
 
+export type Accessory = Schemas["AccessoryView"];
 export type Addresses = Schemas["AddressesView"];
 export type Attempt = Schemas["AttemptView"];
 export type Build = Schemas["BuildView"];

@@ -1,4 +1,5 @@
 // Holds the current address, and moves between pages without loading the document again.
+import { ownerOf } from "../text/format";
 class Router {
   path = $state(location.pathname);
   #search = $state(location.search);
@@ -41,10 +42,10 @@ class Router {
 
 export const router = new Router();
 
-const address = (...parts: string[]) => `/ui/${parts.map(encodeURIComponent).join("/")}`;
+const address = (...parts: string[]) => `/ui/${parts.map(encodeURIComponent).join("/").replaceAll("%2B", "+")}`;
 
 export const to = {
-  pipeline: (name: string) => address("pipelines", name),
+  pipeline: (name: string) => address("pipelines", ownerOf(name)),
   build: (id: string) => address("builds", id),
   rollout: (id: string) => address("rollouts", id),
   task: (id: string) => address("tasks", id),

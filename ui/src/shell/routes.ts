@@ -40,7 +40,7 @@ const routes: [RegExp, Component<any>][] = [
   [/^\/ui\/builds\/(?<id>b\d+)$/, BuildPage],
   [/^\/ui\/rollouts\/(?<id>r\d+)$/, RolloutPage],
   [/^\/ui\/tasks\/(?<id>j\d+)$/, TaskPage],
-  [/^\/ui\/deployments\/(?<pipeline>[\w.-]+)\/(?<environment>[\w.-]+)$/, DeploymentPage],
+  [/^\/ui\/deployments\/(?<pipeline>[\w.+-]+)\/(?<environment>[\w.-]+)$/, DeploymentPage],
   [/^\/ui\/fleet$/, FleetPage],
   [/^\/ui\/targets\/(?<name>[\w.-]+)$/, TargetPage],
   [/^\/ui\/environments$/, EnvironmentsPage],

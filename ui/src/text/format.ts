@@ -60,3 +60,6 @@ export const numberOf = (release: string) => Number(release.split("@")[1]);
 export function shellLine(parts: string[]): string {
   return parts.map((part) => (/^[\w@%+=:,./-]+$/.test(part) ? part : `'${part.replaceAll("'", `'\\''`)}'`)).join(" ");
 }
+
+/** The pipeline in a name such as `shop`, or `shop+db` for an accessory. */
+export const ownerOf = (name: string) => name.split("+")[0];

@@ -9,6 +9,7 @@
   import { api } from "../../api/client";
   import { affecting, query, slowPoll } from "../../api/query.svelte";
   import type { Deployment } from "../../api/types";
+  import Accessories from "../../components/Accessories.svelte";
   import Card from "../../components/Card.svelte";
   import Domains from "../../components/Domains.svelte";
   import Empty from "../../components/Empty.svelte";
@@ -24,7 +25,19 @@
   import TargetNames from "../../components/TargetNames.svelte";
   import TrafficSplit from "../../components/TrafficSplit.svelte";
   import { to } from "../../shell/router.svelte";
-  import { errorShare, fullTime, latency, number, orDash, percent, plural, timeOfDay, unusualNote, who } from "../../text/format";
+  import {
+    errorShare,
+    fullTime,
+    latency,
+    number,
+    orDash,
+    ownerOf,
+    percent,
+    plural,
+    timeOfDay,
+    unusualNote,
+    who,
+  } from "../../text/format";
   import Addresses from "./Addresses.svelte";
   import Flags from "./Flags.svelte";
   import History from "./History.svelte";
@@ -35,6 +48,8 @@
 
   let { pipeline, environment }: { pipeline: string; environment: string } = $props();
 
+  const owner = $derived(ownerOf(pipeline));
+  const isAccessory = $derived(owner !== pipeline);
   const all = query(() => api.GET("/v1/deployments", { params: { query: { pipeline, limit: 500 } } }), {
     on: (event) => affecting(pipeline, event),
     every: slowPoll,
@@ -43,7 +58,7 @@
   // Without a deployment, the pipeline or the environment may not exist at all.
   const absent = $derived(all.data !== undefined && !deployment);
   const pipelineFound = query(() =>
-    absent ? api.GET("/v1/pipelines/{name}", { params: { path: { name: pipeline } } }) : undefined,
+    absent ? api.GET("/v1/pipelines/{name}", { params: { path: { name: owner } } }) : undefined,
   );
   const environmentFound = query(() =>
     absent ? api.GET("/v1/environments/{name}", { params: { path: { name: environment } } }) : undefined,
@@ -51,7 +66,7 @@
 
   function statsOf({ stable, detached, former, health, traffic }: Deployment) {
     const lastMinute = traffic ? "in the last minute" : "No gateway has reported any";
-    return [
+    const instances = [
       {
         name: "Release",
         value: stable ?? (detached?.running.join(", ") || "None"),
@@ -62,6 +77,10 @@
         value: `${number(instancesOf(health).serving)} of ${number(instancesOf(health).wanted)}`,
         note: plural(health.restarts, "restart"),
       },
+    ];
+    if (isAccessory) return instances;
+    return [
+      ...instances,
       { name: "Requests", value: orDash(traffic?.requests, number), note: lastMinute },
       {
         name: "Error rate",
@@ -77,7 +96,7 @@
   title="{pipeline} in {environment}"
   trail={[
     ["Overview", "/"],
-    [pipeline, to.pipeline(pipeline)],
+    [owner, to.pipeline(owner)],
   ]}
   here={environment}
 >
@@ -90,10 +109,13 @@
   {#snippet actions()}
     {#if deployment}
       {const broken = $derived(deployment.health.blames_release && deployment.former != null)}
-      {#if !deployment.hold}<ActionButton action={hold(pipeline, environment)} />{/if}
+      {#if !deployment.hold && !isAccessory}<ActionButton action={hold(pipeline, environment)} />{/if}
       {#if deployment.stable}<ActionButton action={restart(pipeline, environment)} />{/if}
       {#if deployment.former}<ActionButton action={rollBack(pipeline, environment)} primary={broken} />{/if}
-      <ActionButton action={(deployment.detached ? deployDetached : deploy)(pipeline, environment)} primary={!broken} />
+      {#if !isAccessory}<ActionButton
+          action={(deployment.detached ? deployDetached : deploy)(pipeline, environment)}
+          primary={!broken}
+        />{/if}
     {/if}
   {/snippet}
 
@@ -135,8 +157,9 @@
         <Notice tone={lookOf(deployment.restart.state).tone} text="Restart: {deployment.restart.summary}" />
       {/if}
       <Stats stats={statsOf(deployment)} />
-      <Addresses {pipeline} {environment} />
+      {#if !isAccessory}<Addresses {pipeline} {environment} />{/if}
       {#if health.services.length > 0}<Services {pipeline} {environment} services={health.services} />{/if}
+      <Accessories {pipeline} {environment} />
       {#if health.failure}
         <Card title="Unhealthy targets">
           <div class="padded stack tight">
@@ -160,9 +183,9 @@
       </div>
       <div class="tiles">
         <Tasks {pipeline} {environment} />
-        <Flags {pipeline} {environment} />
+        {#if !isAccessory}<Flags {pipeline} {environment} />{/if}
       </div>
-      <Domains {pipeline} {environment} />
+      {#if !isAccessory}<Domains {pipeline} {environment} />{/if}
       {#if health.total > 0}<ServiceLogs {pipeline} {environment} />{/if}
     {:else}
       <div class="surface">
@@ -171,7 +194,7 @@
             <Empty
               icon={Rocket}
               title="{pipeline} does not run in {environment}"
-              command="swell deploy {pipeline} --env {environment}"
+              command="swell {isAccessory ? 'accessory apply' : 'deploy'} {pipeline} --env {environment}"
             />
           </Loaded>
         </Loaded>

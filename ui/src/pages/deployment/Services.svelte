@@ -6,7 +6,7 @@
   import Card from "../../components/Card.svelte";
   import Table from "../../components/Table.svelte";
   import TargetNames from "../../components/TargetNames.svelte";
-  import { number } from "../../text/format";
+  import { number, ownerOf } from "../../text/format";
 
   let { pipeline, environment, services }: { pipeline: string; environment: string; services: ServiceHealth[] } = $props();
 </script>
@@ -32,7 +32,7 @@
         </td>
         <td class="end nowrap">
           {#if service.data}<ActionButton action={move(pipeline, environment, service.name)} small />{/if}
-          <ActionButton action={scale(pipeline, environment, service)} small />
+          {#if ownerOf(pipeline) === pipeline}<ActionButton action={scale(pipeline, environment, service)} small />{/if}
         </td>
       </tr>
     {/each}

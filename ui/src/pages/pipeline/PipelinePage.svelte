@@ -8,6 +8,7 @@
   import { Paging } from "../../api/paging.svelte";
   import { affecting, query } from "../../api/query.svelte";
   import type { ServerEvent } from "../../api/types";
+  import Accessories from "../../components/Accessories.svelte";
   import Card from "../../components/Card.svelte";
   import Command from "../../components/Command.svelte";
   import Empty from "../../components/Empty.svelte";
@@ -62,6 +63,7 @@
         <Notice tone="idle" text="The last push to {shortRef(push.git_ref)} was not built." hint={push.why} />
       {/each}
       <Deployments pipeline={name} rollouts={rollouts.data?.items ?? []} />
+      <Accessories pipeline={name} />
       <Card title="Runs">
         <Loaded query={builds}>
           {#snippet children({ items, next })}

@@ -134,7 +134,7 @@ fn migration_waits_for_a_healthy_accessory_and_other_deploys_do_not() {
     assert!(world.runs().is_empty());
 
     settle(&mut world);
-    world.finish_run(TaskExit::Code(0));
+    world.finish_run(TaskExit::Status(0));
     assert_eq!(world.drive(first), "deployed");
 
     world.report_all(home(&world.accessory("db")), Progress::Unhealthy);
@@ -194,7 +194,7 @@ fn removed_accessory_keeps_running_with_its_files_and_secrets() {
     world.ok(ArtifactAction::Delete { digests: vec![artifact(2).digest] });
     world.refused(ArtifactAction::Delete { digests: vec![artifact(1).digest] });
     world.refused(SecretAction::Remove { id: password(), environment: None, force: false });
-    assert_eq!(world.refused(PipelineAction::Remove { name: name("shop") }), "in_use");
+    assert_eq!(world.refused(PipelineAction::Remove { name: name("shop") }), "needed");
 }
 
 #[test]

@@ -9,6 +9,13 @@ use swell_records::person::{Claims, IdentityProvider, PersonAction};
 use swell_records::team::{TeamAction, TeamRole};
 
 pub(super) const COMMANDS: &[(&str, Prepare)] = &[
+    ("first start of an accessory", |world, file| {
+        let mut file = file.clone();
+        file.accessory.insert("db".parse().unwrap(), Default::default());
+        let release = world.release(9, &file);
+        let rollout = world.start(&release, Purpose::Deploy).unwrap();
+        RolloutAction::StartAccessories { rollout }.into()
+    }),
     ("record of new errors", |world, file| {
         let (rollout, _) = changed(world, file);
         RolloutAction::RecordNewErrors { rollout, errors: Some(Digest::default()) }.into()
