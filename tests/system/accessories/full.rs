@@ -45,8 +45,11 @@ fn source() -> tempfile::TempDir {
     copy(&root().join("tests/system/accessories/app"), source.path());
     fs::write(source.path().join("swell.toml"), pipeline_file()).unwrap();
 
-    let mut download = Command::new("/usr/bin/python3");
-    download.args(["-m", "pip", "download", "--quiet", "--dest=wheels", "-r", "requirements.txt"]);
+    let tools = tempfile::tempdir().unwrap();
+    let script =
+        "/usr/bin/python3 -m venv $0 && $0/bin/pip download -qd wheels -r requirements.txt";
+    let mut download = Command::new("sh");
+    download.args(["-c", script]).arg(tools.path());
     assert!(download.current_dir(&source).status().unwrap().success());
     source
 }

@@ -250,7 +250,7 @@ fn check_not_shared(
     path: &Path,
     known: &BTreeMap<DeploymentId, Uses>,
 ) -> Result<(), Refusal> {
-    let siblings = known.iter().filter(|(other, _)| other.pipeline == id.pipeline && *other != id);
+    let siblings = known.iter().filter(|(other, _)| other.is_sibling_of(id));
     for (other, directories) in siblings {
         for (theirs, uses) in directories {
             let overlaps = path.starts_with(theirs) || theirs.starts_with(path);

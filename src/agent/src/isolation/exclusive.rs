@@ -76,9 +76,9 @@ fn resources(service: &Service) -> Vec<Resource> {
 }
 
 fn conflict(reserved: &Reservations, id: &DeploymentId, resource: &Resource) -> Option<Refusal> {
-    let ((other, _), _) = reserved.iter().find(|((other, _), resources)| {
-        other.pipeline == id.pipeline && other != id && resources.contains(resource)
-    })?;
+    let ((other, _), _) = reserved
+        .iter()
+        .find(|((other, _), resources)| other.is_sibling_of(id) && resources.contains(resource))?;
     let refusal = |what: String, instead: &str| Refusal {
         blames_target: false,
         reason: format!("{other} has {what} on this target, and environments cannot share it"),

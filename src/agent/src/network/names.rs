@@ -14,7 +14,7 @@ const HOST_NAME: &str = "host.internal";
 
 /// The names that the instance in `network` may use.
 pub(super) fn of(network: &Network, book: &AddressBook, policy: &Policy) -> DeploymentNames {
-    let listed = book.names.deployments.get(&network.deployment);
+    let listed = book.names.deployments.get(&network.deployment.owner());
     let mut names = listed.map(|names| DeploymentNames::clone(names)).unwrap_or_default();
 
     for granted in policy.granted_addresses(&network.deployment.pipeline, &network.team) {

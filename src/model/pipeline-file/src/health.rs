@@ -92,6 +92,8 @@ impl Health {
 
     /// The `Host` that probes and gates send to `service`.
     pub fn host_of(&self, service: &ServiceKey) -> String {
+        // An accessory's full name is not valid in a host name.
+        let service = ServiceKey { pipeline: service.pipeline.owner(), ..service.clone() };
         let names =
             [service.service.as_str(), service.pipeline.as_str(), service.environment.as_str()];
         self.host

@@ -304,6 +304,11 @@ impl DeploymentId {
         Self { pipeline: pipeline.clone(), environment: environment.clone() }
     }
 
+    /// Whether both belong to one pipeline, and so share its grants, but to two environments.
+    pub fn is_sibling_of(&self, other: &Self) -> bool {
+        self.pipeline.owner() == other.pipeline.owner() && self.environment != other.environment
+    }
+
     /// The deployment that an accessory belongs to. Any other deployment belongs to itself.
     pub fn owner(&self) -> Self {
         Self::new(&self.pipeline.owner(), &self.environment)

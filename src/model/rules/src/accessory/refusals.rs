@@ -87,7 +87,7 @@ fn used_directories<T: ReadTables>(
     deployment: &Deployment,
     service: &ServiceName,
 ) -> Result<Vec<String>, TablesError> {
-    if let Some(stable) = &deployment.stable
+    if let Some(stable) = &deployment.as_recorded().stable
         && let Some(mut release) = tables.get::<Release>(&release_key(stable))?
     {
         return Ok(release.file.service.remove(service).unwrap_or_default().data);

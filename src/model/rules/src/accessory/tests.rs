@@ -134,7 +134,9 @@ fn migration_waits_for_a_healthy_accessory_and_other_deploys_do_not() {
     assert!(world.runs().is_empty());
 
     settle(&mut world);
-    world.finish_run(TaskExit::Status(0));
+    let migration = world.start_run();
+    assert_eq!(world.refused(apply()), "held");
+    world.end_run(migration, TaskExit::Status(0));
     assert_eq!(world.drive(first), "deployed");
 
     world.report_all(home(&world.accessory("db")), Progress::Unhealthy);

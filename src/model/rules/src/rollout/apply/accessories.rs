@@ -10,6 +10,7 @@ use swell_records::{
     rollout::{Deployment, Purpose, RolloutHead, RolloutState, StartReason, reason::given},
     secret::ReleaseSecrets,
     tables::Tables,
+    task::{TaskHistory, TaskState},
 };
 use swell_values::{
     ids::{ReleaseId, RolloutId, ServiceName},
@@ -95,10 +96,7 @@ pub(super) fn apply<T: Tables>(
     let source = source(context, wanted)?;
     let release = derive(context, &source, &accessory, name)?;
 
-    if let Some(running) = accessory.running_rollout() {
-        let subject = Subject::Pipeline(accessory.pipeline);
-        return Err(Rejection::Held { subject, holder: Subject::Rollout(running) }.into());
-    }
+    check_idle(context, &accessory)?;
     let standing = accessory::standing(context.tables, &accessory, &source.file)?;
     if standing == Standing::Current && !wanted.force {
         return Err(AccessoryRejection::Unchanged(accessory.id()).into());
@@ -114,6 +112,24 @@ pub(super) fn apply<T: Tables>(
     let is_forced = wanted.force && reason.why().is_some();
     let request = request(&accessory, &release.id, reason, context.principal.clone());
     roll_out(context, &source, Request { is_forced, ..request })
+}
+
+/// Refuses to restart an accessory during its own rollout, or under a migration.
+fn check_idle<T: Tables>(
+    context: &Context<'_, T>,
+    accessory: &Deployment,
+) -> Result<(), RuleError> {
+    let owner = accessory.id().owner();
+    let tasks = TaskHistory::load(context.tables, &owner.pipeline, &owner.environment)?;
+    let mut runs = tasks.open_runs(context.tables)?.into_iter();
+    let migration = runs.find(|run| run.is_migration() && run.state == TaskState::Running);
+
+    let holder = match (accessory.running_rollout(), migration) {
+        (Some(rollout), _) => Subject::Rollout(rollout),
+        (None, Some(run)) => Subject::Task(run.id),
+        (None, None) => return Ok(()),
+    };
+    Err(Rejection::Held { subject: Subject::Pipeline(accessory.pipeline.clone()), holder }.into())
 }
 
 /// The release of the application from which a person wants the definition.
