@@ -46,11 +46,21 @@ fn first_accessory(client: &Client) -> Value {
 }
 
 fn deploy(client: &Client, version: u8, file: &str) {
+    upload(client, version, file);
+    swell(client, "deploy shop --env production");
+}
+
+/// The number of migrations that the accessory of [`FILE`] has counted.
+fn migrations(client: &Client, environment: &str) -> String {
+    let line = format!("run shop+store --env {environment} -- redis-cli -h store get migrations");
+    swell(client, &line).trim().to_owned()
+}
+
+fn upload(client: &Client, version: u8, file: &str) {
     let out = client.folder.path().join("out");
     fs::create_dir_all(&out).unwrap();
     fs::write(out.join("swell.toml"), file).unwrap();
     swell(client, &format!("artifact push shop out --file=out/swell.toml --commit={version:040x}"));
-    swell(client, "deploy shop");
 }
 
 #[test]
@@ -68,5 +78,5 @@ fn accessory_starts_before_the_migration_and_restarts_only_on_request() {
     swell(&site, "accessory apply shop+store");
     assert_eq!(first_accessory(&site)["state"], "current");
     assert_eq!(starts(), 2);
-    assert_eq!(swell(&site, "run shop+store -- redis-cli -h store get migrations").trim(), "2");
+    assert_eq!(migrations(&site, "production"), "2");
 }

@@ -1,9 +1,11 @@
-//! Follows the guide to accessories with Django, a worker, PostgreSQL and Redis on three targets.
+//! Follows the guide to accessories with Django, a worker, PostgreSQL and Redis on three targets,
+//! and takes an accessory through a drain, a restore and a rename.
 
 use std::{fs, path::Path, process::Command};
 
-use super::{create_shop, first_accessory, swell};
+use super::{FILE, create_shop, deploy, first_accessory, migrations, swell, upload};
 use crate::{
+    backups::finish_despite_crashes,
     client::Client,
     harness::{Repo, copy, example},
     site::Site,
@@ -156,4 +158,49 @@ fn django_comes_up_from_one_push_and_no_deploy_restarts_its_databases() {
     assert_eq!(lives(&site), after);
     swell(&site, "restart shop+db");
     assert_eq!(query(&site, "select count(*) from orders"), "5");
+}
+
+fn wait_for_status(client: &Client, expected: &str) {
+    client.wait_until(expected, |client| client.ok(&["status"]).contains(expected));
+    swell(client, "status");
+}
+
+#[test]
+fn accessory_keeps_its_data_through_a_drain_a_restore_and_a_second_environment() {
+    let site = Site::start(2);
+    test_images::import(&site, "redis");
+    create_shop(&site);
+    swell(&site, "backup keygen key");
+    swell(&site, "backup create backup --to key.pub");
+    deploy(&site, 1, FILE);
+
+    let service = first_accessory(&site)["deployment"]["health"]["services"][0].clone();
+    let home = service["data"]["names"][0].as_str().unwrap();
+    assert!(!site.swell(&["fleet", "drain", home, "--yes"]).status.success());
+    swell(&site, &format!("fleet drain {home} --allow-outage --yes"));
+    wait_for_status(&site, "shop+store in production is down");
+    swell(&site, &format!("fleet uncordon {home}"));
+    deploy(&site, 2, FILE);
+
+    // The backup is older than the accessory.
+    site.servers.empty(1);
+    let restore = ["backup", "restore", "backup", "--key", "key", "--yes"];
+    finish_despite_crashes(&site.servers, 1, &restore, &[]);
+    wait_for_status(&site, "shop+store@2 runs on web-1, web-2");
+    test_images::import(&site, "redis");
+    upload(&site, 3, FILE);
+    swell(&site, "deploy shop --migration run");
+    swell(&site, "accessory apply shop+store --allow-older");
+    assert_eq!(migrations(&site, "production"), "3");
+
+    swell(&site, "env create staging");
+    upload(&site, 4, &FILE.replace("production", "staging"));
+    swell(&site, "deploy shop --env staging");
+    assert_eq!([migrations(&site, "staging"), migrations(&site, "production")], ["1", "3"]);
+
+    upload(&site, 5, &FILE.replace("store", "renamed"));
+    assert!(!site.swell(&["deploy", "shop", "--env", "production"]).status.success());
+    let canceled = site.ended_rollout("shop", 0);
+    let why = swell(&site, &format!("why {}", canceled["id"].as_str().unwrap()));
+    assert!(why.contains("would start without data"), "{why}");
 }
