@@ -249,6 +249,10 @@ fn with_text(sentence: String, text: Option<&str>) -> String {
 pub fn pause(reason: &PauseReason, compared: &Compared) -> Option<String> {
     match reason {
         PauseReason::Requested(text) => text.clone(),
+        PauseReason::RolledBackIn(environment) => Some(format!(
+            "the release failed in {environment}, and was rolled back there: abort the rollout, or \
+             resume it if the cause does not apply here"
+        )),
         PauseReason::Irreversible(reason) => {
             let way_out = if matches!(reason, Evidence::UnavailabilityExhausted { .. }) {
                 REPAIR_OR_ABORT

@@ -12,6 +12,7 @@ QUEUE = int(os.environ["QUEUE"])
 PREFIX = os.environ.get("PREFIX")
 failing = float(os.environ["FAILING"])
 probe_status = 200
+busy_until = 0
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -19,7 +20,7 @@ class Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_GET(self):
-        global failing, probe_status
+        global failing, probe_status, busy_until
         status, body = 200, f"shop {VERSION}\n"
         if self.path == "/metrics":
             body = f"queue_depth {QUEUE + random.random()}\n"
@@ -31,12 +32,14 @@ class Handler(BaseHTTPRequestHandler):
             failing = 0.0
         elif self.path == "/hang":
             os.kill(os.getpid(), signal.SIGSTOP)
+        elif self.path.startswith("/queue/"):
+            busy_until = time.monotonic() + int(self.path.removeprefix("/queue/"))
         elif self.path.startswith("/probe/"):
             probe_status = int(self.path.removeprefix("/probe/"))
         elif self.path == "/healthz":
             status = probe_status
         else:
-            time.sleep(DELAY)
+            time.sleep(max(DELAY, busy_until - time.monotonic()))
             status = 500 if random.random() < failing else 200
             if PREFIX and self.path.startswith(PREFIX):
                 status = int(os.environ["STATUS"])

@@ -62,7 +62,11 @@ mod full {
     use std::{io::Write as _, net::TcpStream};
 
     use super::*;
-    use crate::servers::{Servers, Setup};
+    use crate::{
+        canary::shop::HOST,
+        servers::{Servers, Setup},
+        traffic::Traffic,
+    };
 
     fn bakes_ms(rollout: &Value) -> Vec<u64> {
         let verdicts = rollout["verdicts"].as_array().unwrap();
@@ -128,6 +132,28 @@ mod full {
 
         assert_all_get(&dev, &users, "shop 1");
         shop.rollout_when(&dev, "a quarantine", |rollout| rollout["quarantined"] == true);
+        users.stop();
+    }
+
+    #[test]
+    fn release_with_a_queue_is_relieved_of_its_users_and_not_rolled_back() {
+        require_root();
+        let (dev, mut shop) = Shop::on_targets(1);
+        let users = users(dev.gateway);
+        // The gateway must know a route for a while before its requests can count as hung.
+        shop.deploy(&dev, GOOD, "strategy = 'blue-green'\nbake = '20s'");
+        control(&dev, "shop@2", "/queue/600");
+        let crowd = Traffic::start(dev.gateway, HOST, 100);
+
+        dev.wait_until("it has lost most users", |dev| {
+            deployment(dev)["split"]["share"].as_f64() < Some(50.0)
+        });
+        assert_eq!(deployment(&dev)["split"]["share"], 5.0);
+        control(&dev, "shop@2", "/queue/0");
+        crowd.stop();
+
+        wait_for_watch(&dev, "held");
+        assert_eq!(deployment(&dev)["stable"], "shop@2");
         users.stop();
     }
 

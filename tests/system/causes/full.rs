@@ -92,7 +92,7 @@ fn viewer_sees_neither_the_output_of_a_failed_instance_nor_that_of_its_probe() {
     let dev = Dev::start(1);
     let repo = create_shop(&dev);
     let probe = "health.command = ['sh', '-c', 'echo customer $((6 * 7)); exit 1']\n\
-                 health.start_timeout = '4s'\n[deploy.";
+                 health.timeout = '5s'\nhealth.start_timeout = '15s'\n[deploy.";
     repo.write("swell.toml", &WORKER_FILE.replace("[deploy.", probe));
     assert_eq!(deploy(&dev, &repo, "r1")["state"], "rolled-back");
 

@@ -65,6 +65,7 @@ impl WatchView {
             rechecks: watch.rechecks,
         };
         let id = deployment.id();
+        let rollback = format!("`swell rollback {} -e {}`", id.pipeline, id.environment);
         let logs = format!("`swell logs {} --env {}`", id.pipeline, id.environment);
 
         let split = deployment.split.as_ref().filter(|split| split.rollout == *rollout)?;
@@ -77,11 +78,13 @@ impl WatchView {
         let comparing = |share| {
             let summary =
                 format!("{new} began to do worse, so {share} of the users are on {old} to compare");
-            view(WatchState::Comparing, summary, None)
+            let hint = format!("wait for the result, or go back now with {rollback}");
+            view(WatchState::Comparing, summary, Some(hint))
         };
         Some(match (deployment.recheck().map(|recheck| recheck.stage), &watch.outcome) {
             (Some(RecheckStage::Tenth), _) => comparing("10%"),
             (Some(RecheckStage::Half), _) => comparing("half"),
+            (Some(RecheckStage::Relief), _) => comparing("95%"),
             (Some(RecheckStage::Held(cause)), _) => {
                 let summary =
                     format!("half of the users stay on {old}: {}", cause_of(cause.name()));
@@ -98,7 +101,10 @@ impl WatchView {
                 let hint = match obstacle {
                     Obstacle::Flag(_) => None,
                     Obstacle::Task(run) => Some(format!("read {logs} and `swell task logs {run}`")),
-                    _ => Some(format!("read {logs}")),
+                    Obstacle::Irreversible | Obstacle::NotDeployable => {
+                        Some(format!("read {logs}"))
+                    }
+                    _ => Some(format!("read {logs}; if the release is at fault, run {rollback}")),
                 };
                 view(WatchState::Alerted, summary, hint)
             }
@@ -205,6 +211,9 @@ pub fn event_sentence(event: &Event) -> Option<String> {
             format!("{cause}; {}", held_hint(&deployment, &id.to_string()))
         }
         (EventKind::RolloutRecheckEnded | EventKind::RolloutRecheckSkipped, _) => cause.to_owned(),
+        (EventKind::RolloutPaused, _) if cause == "rolled-back-elsewhere" => {
+            "the release was rolled back in another environment".to_owned()
+        }
         (EventKind::FlagSuspected, _) => {
             format!("{failed} failed in a minute; {}", undo_hint(&deployment, data(DataKey::Flag)))
         }

@@ -14,7 +14,7 @@ const IMPOSSIBLE: [(RolloutState, RolloutState); 1] =
     [(RolloutState::CanaryCheck, RolloutState::Failed)];
 
 /// Faults and actions that histories count.
-pub const HAPPENINGS: [&str; 76] = [
+pub const HAPPENINGS: [&str; 79] = [
     "agent moved to another server",
     "agent restarted",
     "all servers away",
@@ -42,6 +42,7 @@ pub const HAPPENINGS: [&str; 76] = [
     "leader changed",
     "lost target returned",
     "machine replaced",
+    "new errors recorded",
     "old release kept warm",
     "older desired state refused",
     "older routes refused",
@@ -51,6 +52,7 @@ pub const HAPPENINGS: [&str; 76] = [
     "quarantine cleared",
     "recheck begun",
     "recheck held",
+    "recheck relieved the new release",
     "recheck returned its users",
     "recheck went to half",
     "release suspect",
@@ -89,6 +91,7 @@ pub const HAPPENINGS: [&str; 76] = [
     "wall clock jumped back",
     "warm instance taken back",
     "warm time ended",
+    "warning recorded",
     "watch only alerted",
     "watch rolled back",
 ];

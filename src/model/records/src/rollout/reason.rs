@@ -131,6 +131,8 @@ pub enum PauseReason {
     Suspect(Evidence),
     /// A check lacks data. Resuming repeats the step.
     Inconclusive(Evidence),
+    /// The watch has rolled the release back in this other environment.
+    RolledBackIn(EnvironmentName),
 }
 
 /// Why targets are reverted from a release.

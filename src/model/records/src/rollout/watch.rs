@@ -14,6 +14,9 @@ use crate::failing_requests::FailureRate;
 /// The most rechecks of one rollout.
 pub const RECHECKS_MAX: u32 = 2;
 
+/// The most rounds that a recheck spends in [`RecheckStage::Relief`].
+pub const RELIEF_ROUNDS_MAX: u32 = 4;
+
 /// The watch over the release of one rollout. The record lasts until the next deploy starts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Watch {
@@ -46,6 +49,20 @@ pub struct Recheck {
     pub under_load: FailureRate,
     /// The new release's figures in the previous round at half, if they were clearly worse.
     pub worse_before: Option<Figures>,
+    /// Number of rounds that have begun in [`RecheckStage::Relief`].
+    #[serde(default)]
+    pub relief_rounds: u32,
+}
+
+impl Recheck {
+    /// Whether a round of relief may begin. A recheck enters that stage at most once.
+    pub const fn may_relieve(&self) -> bool {
+        match self.stage {
+            RecheckStage::Tenth | RecheckStage::Half => self.relief_rounds == 0,
+            RecheckStage::Relief => self.relief_rounds < RELIEF_ROUNDS_MAX,
+            RecheckStage::Held(_) => false,
+        }
+    }
 }
 
 /// How far a recheck has come.
@@ -56,6 +73,9 @@ pub enum RecheckStage {
     Tenth,
     /// Both releases carry the same load.
     Half,
+    /// The new release kept its users waiting. It has only a few now, so that it can work off a
+    /// queue.
+    Relief,
     /// The users stay divided in half until a person decides, or one release proves worse.
     Held(HoldCause),
 }
@@ -65,8 +85,14 @@ impl RecheckStage {
     pub const fn weight(self) -> Weight {
         match self {
             Self::Tenth => Weight(900_000),
+            Self::Relief => Weight(50_000),
             Self::Half | Self::Held(_) => Weight(500_000),
         }
+    }
+
+    /// Whether both releases have the same share.
+    pub const fn is_at_half(self) -> bool {
+        matches!(self, Self::Half | Self::Held(_))
     }
 
     /// Whether a person was asked to decide.
@@ -167,8 +193,10 @@ pub enum WatchOutcome {
 pub enum WatchStep {
     /// Moves a tenth of the users back, because of these failures.
     Begin(FailureRate),
-    /// Moves half of the users back. The failures are those of the new release so far.
+    /// Gives each release half of the users. The failures become [`Recheck::under_load`].
     Widen(FailureRate),
+    /// Begins a round in [`RecheckStage::Relief`].
+    Relieve,
     /// Measures again at half. The figures become [`Recheck::worse_before`].
     Repeat(Option<Figures>),
     Hold(HoldCause, Box<TrafficEvidence>),

@@ -49,6 +49,7 @@ impl History {
     pub(super) fn leader_step(&mut self) -> Step {
         self.run_checks()?;
         self.run_watches()?;
+        self.report_findings()?;
         self.waits.clear();
         for rollout in self.open_rollouts() {
             let mut next = self.decide(&rollout)?;

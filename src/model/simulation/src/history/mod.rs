@@ -9,6 +9,7 @@ mod fleet;
 mod gateways;
 mod leader;
 mod people;
+mod processes;
 mod settle;
 mod setup;
 mod traffic;
@@ -202,6 +203,7 @@ impl History {
                 self.asleep.wake(&self.world.tables, &applied.changes);
                 self.note_traffic(&command, applied);
                 self.note_watch(&command);
+                self.note_findings(&command);
                 checks.after(self, &command, applied)
             }
             Err(rejection) => {

@@ -9,13 +9,14 @@ use swell_rules::rollout::watch::testing::{Fault, step_under};
 use super::{History, Step};
 use crate::state;
 
-const FAULTS: [Fault; 6] = [
+const FAULTS: [Fault; 7] = [
     Fault::None,
     Fault::Release,
     Fault::Release,
     Fault::Above(75),
     Fault::Above(30),
     Fault::Outage,
+    Fault::Hang,
 ];
 
 impl History {
@@ -58,6 +59,7 @@ impl History {
         self.note(match step {
             WatchStep::Begin(_) => "recheck begun",
             WatchStep::Widen(_) => "recheck went to half",
+            WatchStep::Relieve => "recheck relieved the new release",
             WatchStep::Hold(..) => "recheck held",
             WatchStep::Return(..) => "recheck returned its users",
             WatchStep::Alert(_) => "watch only alerted",

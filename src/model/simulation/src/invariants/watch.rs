@@ -24,8 +24,10 @@ impl Checks {
         let Action::Rollout(RolloutAction::Watch { rollout, step, .. }) = &command.action else {
             return Ok(());
         };
-        let takes_users =
-            matches!(step, WatchStep::Begin(_) | WatchStep::Widen(_) | WatchStep::RollBack(_));
+        let takes_users = matches!(
+            step,
+            WatchStep::Begin(_) | WatchStep::Widen(_) | WatchStep::Relieve | WatchStep::RollBack(_)
+        );
         if takes_users && history.rollout(*rollout).settings.irreversible {
             return Err(format!("watch: {rollout} is irreversible, and took the step {step:?}"));
         }

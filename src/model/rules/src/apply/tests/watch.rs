@@ -5,15 +5,17 @@ use swell_records::{
     failing_requests::FailureRate,
     flag::{FlagAction, FlagEdit},
     fleet::{
-        EnvironmentAction,
-        observation::{InstanceState, Observation, Progress, observation_key},
+        EnvironmentAction, FleetAction,
+        observation::{InstanceState, Observation, Progress, TargetFailure, observation_key},
     },
+    placement::PlacementAction,
+    restore::RestoreAction,
     rollout::{
-        Purpose, RolloutAction, RolloutState,
+        PauseReason, Purpose, RolloutAction, RolloutState,
         watch::{Obstacle, WatchOutcome, WatchStep},
     },
 };
-use swell_values::{testing::name, units::Millis};
+use swell_values::{subject::Subject, testing::name, units::Millis};
 
 use super::{
     splits::{SecondDeploy, second_deploy},
@@ -23,7 +25,7 @@ use crate::{
     failing_requests::Advice,
     flag::watch::next_flag_step,
     rise::Rise,
-    rollout::watch::testing::{Fault, step_under},
+    rollout::watch::testing::{Fault, step_under, step_within},
     testing::*,
 };
 
@@ -49,6 +51,25 @@ fn held() -> SecondDeploy {
     let mut deploy = completed(4, "");
     assert_eq!(all_steps(&mut deploy, Fault::Above(75)), "90% 50% 50%");
     deploy
+}
+
+/// Lets `target` report that the new release fails its probes with the result `probe`.
+fn fail_probe(deploy: &mut SecondDeploy, target: u32, probe: &str) {
+    let Observation { mut report, .. } =
+        deploy.world.get(observation_key(&name("shop/production"), target));
+    report.progress = Progress::Unhealthy;
+    report.serving = false;
+    report.instances[1].state = InstanceState::Unhealthy;
+    report.failure = Some(TargetFailure {
+        service: Some(name("web")),
+        reason: "unhealthy".to_owned(),
+        hint: String::new(),
+        exit: None,
+        probe: Some(probe.to_owned()),
+        output: String::new(),
+        output_blob: None,
+    });
+    deploy.world.ok(deploy.world.reports(vec![(target, report)]));
 }
 
 /// A blue-green rollout in its bake.
@@ -169,14 +190,120 @@ fn release_that_stays_down_everywhere_is_rolled_back_if_the_old_one_serves_its_u
     let mut deploy = completed(4, "");
     for target in 0..4 {
         assert_eq!(all_steps(&mut deploy, Fault::None), "");
-        let Observation { mut report, .. } =
-            deploy.world.get(observation_key(&name("shop/production"), target));
-        report.progress = Progress::Unhealthy;
-        report.serving = false;
-        report.instances[1].state = InstanceState::Unhealthy;
-        deploy.world.ok(deploy.world.reports(vec![(target, report)]));
+        fail_probe(&mut deploy, target, "answered 500");
     }
     assert_eq!(all_steps(&mut deploy, Fault::None), "0%");
+}
+
+#[test]
+fn release_whose_probes_time_out_gets_a_minute_to_work_off_its_queue() {
+    let mut deploy = completed(4, "");
+    (0..4).for_each(|target| fail_probe(&mut deploy, target, "no answer within 1s"));
+    let world = &deploy.world;
+    let step = |seconds| step_within(&world.tables, &world.deployment(), &[Fault::None], seconds);
+    assert_eq!(step(50), None);
+    assert!(matches!(step(80), Some(RolloutAction::Watch { step: WatchStep::RollBack(_), .. })));
+}
+
+#[test]
+fn release_that_hangs_loses_most_users_at_once_and_is_rolled_back_unless_it_recovers() {
+    assert_eq!(all_steps(&mut completed(4, ""), Fault::Hang), "90% 5% 5% 5% 5% 0%");
+    assert_eq!(all_steps(&mut switched(), Fault::Hang), "90% 5% 0%", "it has never worked");
+
+    let mut queued = completed(4, "");
+    steps(&mut queued, Fault::Hang, 5);
+    assert_eq!(all_steps(&mut queued, Fault::None), "50% 50%");
+}
+
+#[test]
+fn relief_is_given_once_and_ends_if_the_old_release_cannot_carry_the_load() {
+    let mut weak = completed(4, "");
+    assert_eq!(steps(&mut weak, Fault::Release, 2), "90% 50%");
+    assert_eq!(steps(&mut weak, Fault::Hang, 1), "5%");
+    assert_eq!(steps(&mut weak, Fault::None, 1), "50%");
+    assert_eq!(all_steps(&mut weak, Fault::Hang), "50% 0%");
+
+    let mut surged = completed(4, "");
+    steps(&mut surged, Fault::Hang, 2);
+    assert_eq!(steps(&mut surged, Fault::Above(75), 1), "100%");
+}
+
+#[test]
+fn outage_of_one_service_does_not_excuse_the_failures_of_another() {
+    let mut deploy = completed(4, "");
+    steps(&mut deploy, Fault::Outage, 1);
+    let services = [Fault::Unproven, Fault::Outage];
+    let step = step_within(&deploy.world.tables, &deploy.world.deployment(), &services, 40);
+    deploy.world.ok(step.unwrap());
+    assert_eq!(deploy.traffic(), "50%");
+}
+
+#[test]
+fn recheck_goes_on_without_a_drained_or_a_lost_target() {
+    let mut deploy = completed(4, "");
+    steps(&mut deploy, Fault::Release, 1);
+    deploy.world.ok(FleetAction::Drain { name: info(0).name, why: None, allow_outage: true });
+    deploy.world.report(0, None, Progress::Stopped, false);
+    assert_eq!(steps(&mut deploy, Fault::Release, 1), "50%");
+
+    deploy.world.connect(1, &[0, 2, 3].into());
+    deploy.world.ok(FleetAction::DeclareLost { targets: [1].into() });
+    assert_eq!(all_steps(&mut deploy, Fault::Release), "50% 0%");
+}
+
+#[test]
+fn recheck_ends_when_the_warm_instances_are_lost() {
+    let mut deploy = completed(3, "");
+    steps(&mut deploy, Fault::Release, 2);
+    deploy.world.connect(1, &[2, 3].into());
+    deploy.world.ok(FleetAction::DeclareLost { targets: [0, 1].into() });
+    assert_eq!(all_steps(&mut deploy, Fault::Release), "100%");
+    assert_eq!(outcome(&deploy), WatchOutcome::Alerted(Obstacle::NotWarm));
+}
+
+#[test]
+fn held_recheck_allows_more_instances_and_goes_on() {
+    let mut deploy = held();
+    let instances = [(name("web"), 8)].into();
+    let deployment = name("shop/production");
+    deploy.world.ok(PlacementAction::Scale { deployment, instances, why: None });
+    assert_eq!(deploy.beside(0).as_ref(), Some(&deploy.old));
+    assert_eq!(all_steps(&mut deploy, Fault::Release), "50% 0%");
+}
+
+#[test]
+fn restored_cluster_does_not_continue_the_recheck_of_its_backup() {
+    let mut deploy = completed(4, "");
+    steps(&mut deploy, Fault::Release, 3);
+    let rollback = step_under(&deploy.world.tables, &deploy.world.deployment(), Fault::Release);
+    deploy.world.ok(RestoreAction::Begin);
+    deploy.world.refused(rollback.unwrap());
+    assert_eq!(all_steps(&mut deploy, Fault::Release), "");
+}
+
+#[test]
+fn rollback_pauses_the_deploy_of_the_same_release_in_another_environment() {
+    let mut deploy = completed(4, "");
+    deploy.world.ok(EnvironmentAction::Create {
+        name: name("europe"),
+        selector: Default::default(),
+        policy: Default::default(),
+    });
+    let created = deploy.world.ok(RolloutAction::Create {
+        environment: name("europe"),
+        release: deploy.new.clone(),
+        purpose: Purpose::Deploy,
+        why: None,
+        if_plan: None,
+        force: false,
+        options: Default::default(),
+    });
+    let Subject::Rollout(following) = created.outcome.subject else { panic!("not a rollout") };
+    deploy.world.begin(following);
+
+    all_steps(&mut deploy, Fault::Release);
+    let pause = deploy.world.rollout(following).head.paused.unwrap();
+    assert_eq!(pause.reason, PauseReason::RolledBackIn(name("production")));
 }
 
 #[test]

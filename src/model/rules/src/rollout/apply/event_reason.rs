@@ -206,6 +206,9 @@ impl EventReason for PauseReason {
             PauseReason::Requested(why) => {
                 event.data(DataKey::Reason, "requested").why_given(why.as_ref());
             }
+            PauseReason::RolledBackIn(_) => {
+                event.data(DataKey::Reason, "rolled-back-elsewhere");
+            }
             PauseReason::Irreversible(evidence) => {
                 evidence.describe(event);
                 event.data(DataKey::Reason, "irreversible");

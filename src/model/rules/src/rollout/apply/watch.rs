@@ -9,7 +9,7 @@ use swell_records::{
     rejection::{RefusedStep, RuleError},
     rollout::{
         Deployment, Evidence, PauseReason, Purpose, RolloutHead, StartReason, TrafficEvidence,
-        Verdict,
+        Verdict, deployments_of,
         watch::{
             HoldCause, Obstacle, Recheck, RecheckStage, ReturnCause, Watch, WatchOutcome, WatchStep,
         },
@@ -22,7 +22,7 @@ use super::{
     create::{Request, create},
     event_reason::EventReason as _,
     forward::{GatePosition, record_verdict},
-    steps::{illegal, named_event, save_head},
+    steps::{illegal, named_event, pause, save_head},
     traffic,
 };
 use crate::{context::Context, rollout::watch::obstacle};
@@ -44,13 +44,17 @@ pub(super) fn apply<T: Tables>(
 
     match (step.clone(), watched.deployment.recheck().cloned()) {
         (WatchStep::Begin(rate), None) => watched.begin(context, rate)?,
-        (WatchStep::Widen(under_load), Some(recheck)) if recheck.stage == RecheckStage::Tenth => {
+        (WatchStep::Widen(under_load), Some(recheck)) if !recheck.stage.is_at_half() => {
             let stage = RecheckStage::Half;
             watched.measure(context, Recheck { stage, under_load, ..recheck })?;
         }
-        (WatchStep::Repeat(worse_before), Some(recheck))
-            if recheck.stage != RecheckStage::Tenth =>
-        {
+        (WatchStep::Relieve, Some(mut recheck)) if recheck.may_relieve() => {
+            recheck.stage = RecheckStage::Relief;
+            recheck.relief_rounds += 1;
+            recheck.worse_before = None;
+            watched.measure(context, recheck)?;
+        }
+        (WatchStep::Repeat(worse_before), Some(recheck)) if recheck.stage.is_at_half() => {
             watched.measure(context, Recheck { worse_before, ..recheck })?;
         }
         (WatchStep::Hold(cause, evidence), Some(recheck))
@@ -136,7 +140,7 @@ impl Watched {
                     && obstacle::to_recheck(tables, deployment, rollout, watch, context.at)?
                         .is_none()
             }
-            WatchStep::Widen(_) | WatchStep::RollBack(_) => {
+            WatchStep::Widen(_) | WatchStep::Relieve | WatchStep::RollBack(_) => {
                 obstacle::to_old_release(tables, deployment, rollout, watch)?.is_none()
             }
             _ => true,
@@ -157,8 +161,14 @@ impl Watched {
         }
 
         self.watch.rechecks += 1;
-        let stage = RecheckStage::Tenth;
-        self.measure(context, Recheck { round: 0, stage, under_load: rate, worse_before: None })
+        let recheck = Recheck {
+            round: 0,
+            stage: RecheckStage::Tenth,
+            under_load: rate,
+            worse_before: None,
+            relief_rounds: 0,
+        };
+        self.measure(context, recheck)
     }
 
     /// Begins a new round at the share of the recheck's stage.
@@ -259,7 +269,27 @@ impl Watched {
             by: context.principal.clone(),
             kept_secrets: Default::default(),
         };
-        create(context, request).map(drop)
+        create(context, request)?;
+        self.pause_elsewhere(context)
+    }
+
+    /// Pauses the deploys of the same release that have begun in other environments. The quarantine
+    /// stops those that have not.
+    fn pause_elsewhere<T: Tables>(&self, context: &mut Context<'_, T>) -> Result<(), RuleError> {
+        let release = &self.watch.new;
+        for other in deployments_of(context.tables, &release.pipeline)? {
+            let Some(id) = other.rollout else { continue };
+            let mut rollout = context.rollout_head(id)?;
+            let is_spreading = rollout.release == *release
+                && rollout.state.is_forward()
+                && !other.has_run(release);
+            if is_spreading && rollout.paused.is_none() {
+                let reason = PauseReason::RolledBackIn(self.rollout.environment.clone());
+                pause(context, &mut rollout, reason);
+                save_head(context, rollout)?;
+            }
+        }
+        Ok(())
     }
 
     fn takes_verdicts(&self) -> bool {

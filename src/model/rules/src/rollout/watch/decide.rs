@@ -6,7 +6,7 @@ use swell_records::{
     failing_requests::FailureRate,
     fleet::{
         ObservedSets, connected_of, members,
-        observation::{Observation, observation_key},
+        observation::{Observation, TargetFailure, observation_key},
     },
     gate::Gate,
     rollout::{
@@ -33,6 +33,10 @@ use crate::{
 const RECHECK_AGAIN_AFTER: Millis = Millis::from_secs(70);
 /// A release that stays down for this long without any load is not merely overloaded.
 const DOWN_MAX: Millis = Millis::from_secs(15);
+/// The same if its probes time out, since they may wait in a queue. Users lose nothing meanwhile.
+const TIMING_OUT_MAX: Millis = Millis::from_secs(60);
+/// How far back the figures of a [`WatchReading`] reach.
+const READING_SPAN: Millis = Millis::from_secs(60);
 /// The time that the old release may take to restart while a recheck is held.
 const COLD_MAX: Millis = Millis::from_secs(60);
 /// How long before its end the warm time is extended.
@@ -155,11 +159,8 @@ impl<T: ReadTables> Scene<'_, T> {
             return Ok(obstacle.map(WatchStep::Alert));
         }
 
-        let worst = self.reading.comparisons.iter().max_by_key(|comparison| {
-            let new = comparison.evidence.assessment.new;
-            let old = comparison.evidence.assessment.old;
-            (comparison.is_new_worse(), new.errors, old.errors, new.requests)
-        });
+        let comparisons = self.reading.comparisons.iter();
+        let worst = comparisons.max_by_key(|comparison| comparison.suspicion(self.watch.usual));
         let Some(comparison) = worst else { return Ok(None) };
         let look = Look {
             watch: self.watch,
@@ -167,11 +168,20 @@ impl<T: ReadTables> Scene<'_, T> {
             comparison,
             limits: self.rollout.settings.analysis.limits(),
             elapsed: seen_for.max(comparison.evidence.watched),
+            has_never_worked: self.has_never_worked(),
         };
         Ok(match look.next_step() {
             Some(WatchStep::RollBack(_)) if obstacle.is_some() => None,
             step => step,
         })
+    }
+
+    /// Whether a blue-green release has failed from its switch on. No surge explains that, because
+    /// an overloaded release still answers its first requests.
+    fn has_never_worked(&self) -> bool {
+        let is_all_read =
+            self.watch.switched_at.is_some_and(|at| self.now.since(at) < READING_SPAN);
+        !self.rollout.state.is_end() && is_all_read && self.reading.new.share() > 0.9
     }
 
     /// A release that fails its probes has lost its users to the old one, so no requests can be
@@ -186,7 +196,15 @@ impl<T: ReadTables> Scene<'_, T> {
         let down_for = timers.down.elapsed(is_replaced && is_old_fine, self.reading.monotonic);
 
         if down_for >= DOWN_MAX && self.obstacle()?.is_none() {
-            return Ok(Some(WatchStep::RollBack(self.evidence_of(&down)?)));
+            let failure = self.first_failure(&down)?;
+            let may_have_queue =
+                failure.as_ref().is_some_and(TargetFailure::is_timeout) && !self.has_never_worked();
+            if !may_have_queue || down_for >= TIMING_OUT_MAX {
+                return Ok(Some(WatchStep::RollBack(Evidence::NoneHealthy {
+                    failed: TargetSample::of(self.tables, &down)?,
+                    cause: failure.map(|failure| FailureCause::Reported(bounded(&failure.reason))),
+                })));
+            }
         }
         let ends_soon =
             self.split.warm_until().is_some_and(|at| at.since(self.now) < EXTEND_BEFORE);
@@ -219,13 +237,9 @@ impl<T: ReadTables> Scene<'_, T> {
         connected_of(self.tables, &down)
     }
 
-    fn evidence_of(&self, down: &RoaringBitmap) -> Result<Evidence, TablesError> {
+    fn first_failure(&self, down: &RoaringBitmap) -> Result<Option<TargetFailure>, TablesError> {
         let key = observation_key(&self.deployment.id(), down.min().unwrap_or_default());
-        let failure = self.tables.get::<Observation>(&key)?.and_then(|seen| seen.report.failure);
-        Ok(Evidence::NoneHealthy {
-            failed: TargetSample::of(self.tables, down)?,
-            cause: failure.map(|failure| FailureCause::Reported(bounded(&failure.reason))),
-        })
+        Ok(self.tables.get::<Observation>(&key)?.and_then(|seen| seen.report.failure))
     }
 
     fn obstacle(&self) -> Result<Option<Obstacle>, TablesError> {

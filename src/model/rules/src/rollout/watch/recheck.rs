@@ -1,6 +1,6 @@
 //! Concludes from the gateways' measurements how a recheck goes on. This module reads no state.
 
-use swell_analysis::{Contrast, Figures, Finding, Limits, REQUESTS_MIN};
+use swell_analysis::{Assessment, Contrast, Figures, Finding, Limits, REQUESTS_MIN};
 use swell_records::{
     failing_requests::FailureRate,
     rollout::{
@@ -29,6 +29,9 @@ const EXPECTED_FAILURES_MIN: f64 = 8.0;
 /// The fewest failures that make one route worth a comparison at half.
 const ROUTE_ERRORS_MIN: u64 = 8;
 
+/// A request that takes this long may have waited in a queue.
+const QUEUED_US: u64 = 1_000_000;
+
 /// How one service fares in the current round.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Comparison {
@@ -39,7 +42,17 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    pub(super) fn is_new_worse(&self) -> bool {
+    /// Orders services by how much they speak against the new release. An outage of one service
+    /// must not excuse the failures of another.
+    pub(super) fn suspicion(&self, usual: FailureRate) -> impl Ord + use<> {
+        let new = FailureRate::from(self.evidence.assessment.new);
+        let old = FailureRate::from(self.evidence.assessment.old);
+        let fails_alone =
+            new.errors >= 3 && is_elevated(new, usual) && old.share() <= new.share() / 2.0;
+        (self.is_new_worse(), fails_alone, new.errors, old.errors, new.requests)
+    }
+
+    fn is_new_worse(&self) -> bool {
         self.contrast == Contrast::NewIsWorse
             || matches!(self.evidence.assessment.finding, Finding::Worse(_))
     }
@@ -53,6 +66,8 @@ pub(super) struct Look<'a> {
     pub limits: Limits,
     /// The duration of the round so far.
     pub elapsed: Millis,
+    /// Whether the new release has failed nearly all requests that it ever got.
+    pub has_never_worked: bool,
 }
 
 impl Look<'_> {
@@ -63,6 +78,7 @@ impl Look<'_> {
         }
         match self.recheck.stage {
             RecheckStage::Tenth => self.at_a_tenth(),
+            RecheckStage::Relief => self.during_relief(),
             _ if self.comparison.is_new_worse() && !self.may_be_uneven_load() => {
                 Some(self.when_worse())
             }
@@ -80,11 +96,14 @@ impl Look<'_> {
         let new = self.new_rate();
         let old = self.old_rate();
         let is_old_tried = new.share() * old.requests as f64 >= EXPECTED_FAILURES_MIN;
-        if self.comparison.is_new_worse() || is_old_tried && old.errors == 0 {
-            return Some(WatchStep::Widen(new));
+        let is_old_better = self.comparison.is_new_worse() || is_old_tried && old.errors == 0;
+        if is_old_better || self.has_broken_route() {
+            // At half, a release that answers nobody would only keep more users waiting.
+            let is_stalled = new.share() > 0.8 && self.may_have_queue();
+            return Some(if is_stalled { WatchStep::Relieve } else { WatchStep::Widen(new) });
         }
         let has_too_few_users = old.requests == 0 && new.errors >= REQUESTS_MIN;
-        if has_too_few_users || self.has_broken_route() {
+        if has_too_few_users {
             return Some(WatchStep::Widen(new));
         }
         if self.elapsed < ROUND_MIN {
@@ -111,9 +130,36 @@ impl Look<'_> {
         (is_late || self.is_new_slower()).then_some(WatchStep::Widen(new))
     }
 
-    /// An instance that was overloaded first has to work off its queue. A rollback therefore needs
-    /// two rounds in a row, without improvement.
+    /// A release that recovers is compared at half, now without its queue. One that stays worse
+    /// with a twentieth of the load, while the old release carries the rest, is bad.
+    fn during_relief(&self) -> Option<WatchStep> {
+        if self.elapsed < ROUND_MIN {
+            return None;
+        }
+        if self.has_outage() {
+            return Some(self.returning(ReturnCause::OldIsNoBetter));
+        }
+
+        let is_old_fine = !is_elevated(self.old_rate(), self.watch.usual);
+        let has_recovered = self.is_new_fine() && !self.may_have_queue();
+        let is_last = !self.recheck.may_relieve();
+        let is_bad = self.comparison.is_new_worse() && is_old_fine;
+        Some(if is_bad && (is_last || self.has_never_worked) {
+            WatchStep::RollBack(Evidence::Traffic(self.evidence()))
+        } else if has_recovered || is_last {
+            WatchStep::Widen(self.recheck.under_load)
+        } else {
+            WatchStep::Relieve
+        })
+    }
+
+    /// An instance that was overloaded needs time to recover. A rollback therefore needs two rounds
+    /// in a row without improvement, and relief before them if requests wait.
     fn when_worse(&self) -> WatchStep {
+        if self.may_have_queue() && self.recheck.may_relieve() {
+            return WatchStep::Relieve;
+        }
+
         let figures = self.comparison.evidence.assessment.new;
         match self.recheck.worse_before {
             Some(before) if !has_improved(before, figures) => {
@@ -197,6 +243,16 @@ impl Look<'_> {
                 && route.old.errors == 0
                 && is_exception
         })
+    }
+
+    /// Whether some requests wait far longer than in the old release. A request that hangs is timed
+    /// until it counts as failed.
+    fn may_have_queue(&self) -> bool {
+        let Assessment { new, old, .. } = self.comparison.evidence.assessment;
+        let waits = |new: Option<u64>, old: Option<u64>| {
+            new.zip(old).is_some_and(|(new, old)| new >= QUEUED_US && new / 3 > old)
+        };
+        waits(new.p50_us, old.p50_us) || waits(new.p99_us, old.p99_us)
     }
 
     fn is_new_slower(&self) -> bool {
