@@ -149,6 +149,7 @@ mod full {
             deployment(dev)["split"]["share"].as_f64() < Some(50.0)
         });
         assert_eq!(deployment(&dev)["split"]["share"], 5.0);
+        assert!(dev.ok(&["why", "r2"]).contains("go back now with `swell rollback shop"));
         control(&dev, "shop@2", "/queue/0");
         crowd.stop();
 
@@ -169,7 +170,9 @@ mod full {
 
         wait_for_watch(&dev, "held");
         assert_eq!(instances(&dev).len(), 2, "the old release outlasts its warm time");
-        assert!(dev.ok(&["status", "shop"]).contains("swell promote r2"));
+        let status = dev.ok(&["status", "shop"]);
+        assert_eq!(status.matches("swell promote r2").count(), 1, "{status}");
+        assert!(!status.contains("of the traffic; "), "{status}");
         dev.ok(&["promote", "r2"]);
         assert_all_get(&dev, &users, "shop 2");
         users.stop();

@@ -276,7 +276,7 @@ impl Overview {
 
         let Some(kind) = item.kind.known() else { return false };
         match kind {
-            ConditionKind::FirstDeployFailed => true,
+            ConditionKind::FirstDeployFailed | ConditionKind::TrafficHeld => true,
             // The row of an open rollout shows why it waits. For an ended rollout, the table does
             // not show the cause.
             ConditionKind::NeedsDecision => {
@@ -310,9 +310,9 @@ impl Overview {
             let open: Vec<String> =
                 restart.map(|restart| restart.summary.clone()).chain(open).collect();
             let split = deployment.split.as_ref();
-            let share = split
-                .filter(|split| traffic::is_on_trial(split))
-                .map(|split| format!("{}; ", traffic::sentence(split)));
+            let share = split.filter(|split| traffic::is_on_trial(split)).map(traffic::sentence);
+            let rollouts = (!open.is_empty()).then(|| open.join("; then "));
+            let in_progress = Vec::from_iter(share.into_iter().chain(rollouts));
             let warm =
                 split.and_then(|split| traffic::warm(split, now)).map(|warm| format!("; {warm}"));
             let [requests, errors] = traffic::columns(deployment);
@@ -327,7 +327,7 @@ impl Overview {
                 requests,
                 errors,
                 restarts,
-                or_dash(Some(share.unwrap_or_default() + &open.join("; then "))),
+                or_dash(Some(in_progress.join("; "))),
                 or_dash(last) + &warm.unwrap_or_default(),
                 or_dash(newest),
             ]
