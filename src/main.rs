@@ -128,9 +128,10 @@ fn isolation_checks() -> Vec<Check> {
             detail: check.reason,
             hint: check.fix,
         },
-        false => {
-            Check::passed(check.name, format!("not needed, and not available: {}", check.reason))
-        }
+        false => Check {
+            hint: check.fix,
+            ..Check::passed(check.name, format!("not available: {}", check.reason))
+        },
     };
     let mut checks: Vec<Check> = isolation::probe().checks.into_iter().map(shown).collect();
 

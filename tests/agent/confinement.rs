@@ -111,6 +111,8 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     server.until_healthy("evil", 1).await;
     let shop = ports[0];
     let (_, pid) = target.running("shop").pop_first().unwrap();
+    // Uses up the victim's process id in the attacker's namespace.
+    run(evil, &format!("[ $(({pid} - $$)) -gt 200 ] || seq 200 | xargs -n 1 true"));
     // The victim leaves its files and its shared memory open to everyone.
     let careless = "chmod 777 $DATA/state; for d in $DATA/state /tmp /var/tmp /dev/shm; do echo x > $d/secret; done; ipcmk -M 77 -p 666";
     assert!(run(shop, careless).starts_with("Shared memory id"));
@@ -139,14 +141,14 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     }
     assert!(!run(evil, "ipcs -m").contains("666"));
     assert_says(evil, "cat /etc/shadow", "Permission denied");
-    for folder in ["", "/etc", "/usr", "."] {
+    for folder in ["", "/etc", "/usr"] {
         assert_says(evil, &format!("touch {folder}/planted"), "Read-only file system");
     }
-    assert_says(evil, &format!("kill -9 {pid}"), "not permitted");
+    assert_says(evil, &format!("kill -9 {pid}"), "No such process");
     assert_says(
         evil,
         &format!("./call {} {} {pid} 0 0", nix::libc::SYS_ptrace, nix::libc::PTRACE_SEIZE),
-        "not permitted",
+        "No such process",
     );
     assert_says(evil, "unshare --user true", "not permitted");
     require_port_rules();
@@ -301,9 +303,7 @@ async fn probe_runs_within_the_bounds_of_its_instance_and_ends_with_it() {
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let port = free_port();
-    let bounds = format!(
-        "id; cat /proc/self/cgroup; readlink /proc/self/ns/mnt /proc/self/ns/ipc; {RIGHTS}"
-    );
+    let bounds = format!("id; cat /proc/self/cgroup; readlink /proc/self/ns/*; {RIGHTS}");
     let probe = format!(
         "test -e /tmp/seen || {{ setsid -w sh -c 'sleep 600 &'; ./bind 0 0 > /tmp/bound; ({bounds}) > /tmp/new; mv /tmp/new /tmp/seen; }}; \
          grep -qsx shell /proc/*/comm && echo > /dev/tcp/127.0.0.1/${{port.http}}"

@@ -215,7 +215,10 @@ async fn after_a_reboot_everything_is_started_again_with_no_server() {
     // Simulates a power cut: no process is left, and the shims' records are from an earlier boot.
     let instances = target.data_dir.join("pipelines/shop~test/instances");
     for name in names(&instances) {
-        for file in ["shim.pid", "child.pid"] {
+        // The shim must not see its command end.
+        let shim = swell_sandbox::shim::read_process(&instances.join(&name), "shim.pid");
+        kill(Pid::from_raw(shim.unwrap().unwrap().pid), Signal::SIGSTOP).unwrap();
+        for file in ["child.pid", "shim.pid"] {
             let path = instances.join(&name).join(file);
             let mut process: ProcessRef =
                 serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();

@@ -285,7 +285,13 @@ impl Client {
             let Ok(pid) = entry.file_name().to_string_lossy().parse::<i32>() else { continue };
             let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
             let line = String::from_utf8_lossy(&line).replace('\0', " ");
-            if words.iter().all(|word| line.contains(word)) && pid != std::process::id() as i32 {
+            // The first process of an instance has the command line of its shim.
+            let is_init =
+                || std::fs::read(entry.path().join("comm")).is_ok_and(|it| it == b"swell-init\n");
+            if words.iter().all(|word| line.contains(word))
+                && !is_init()
+                && pid != std::process::id() as i32
+            {
                 found.push(pid);
             }
         }

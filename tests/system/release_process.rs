@@ -32,7 +32,8 @@ struct Ledger {
 /// A task that has started.
 struct Call {
     run: String,
-    process: i32,
+    /// The name of the task's process namespace.
+    namespace: String,
     stream: TcpStream,
 }
 
@@ -44,8 +45,8 @@ impl Ledger {
         std::thread::spawn(move || {
             listener.incoming().flatten().try_for_each(|stream| {
                 let line = BufReader::new(&stream).lines().next().unwrap().unwrap();
-                let (run, process) = line.split_once(' ').unwrap();
-                sender.send(Call { run: run.to_owned(), process: process.parse().unwrap(), stream })
+                let (run, namespace) = line.split_once(' ').unwrap();
+                sender.send(Call { run: run.to_owned(), namespace: namespace.to_owned(), stream })
             })
         });
         Self { port, calls }
@@ -54,7 +55,7 @@ impl Ledger {
     /// The pipeline file's section for a task that calls this ledger.
     fn task(&self, name: &str) -> String {
         let call = format!(
-            "exec 3<>/dev/tcp/127.0.0.1/{}; echo $SWELL_TASK $$ >&3; read status <&3",
+            "exec 3<>/dev/tcp/127.0.0.1/{}; echo $SWELL_TASK $(readlink /proc/self/ns/pid) >&3; read status <&3",
             self.port
         );
         format!(
@@ -78,6 +79,18 @@ impl Ledger {
 }
 
 impl Call {
+    fn kill(self) {
+        for process in std::fs::read_dir("/proc").unwrap().flatten() {
+            let namespace = std::fs::read_link(process.path().join("ns/pid")).unwrap_or_default();
+            let name = std::fs::read_to_string(process.path().join("comm")).unwrap_or_default();
+            let variables = std::fs::read(process.path().join("environ")).unwrap_or_default();
+            let is_task = String::from_utf8_lossy(&variables).contains("SWELL_TASK=");
+            if namespace.as_os_str() == self.namespace.as_str() && name == "bash\n" && is_task {
+                Dev::kill(process.file_name().to_string_lossy().parse().unwrap());
+            }
+        }
+    }
+
     fn exit(mut self, status: u8) {
         writeln!(self.stream, "{status}").unwrap();
     }

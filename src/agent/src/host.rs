@@ -401,6 +401,15 @@ fn is_isolated(allow_unisolated: bool) -> Result<bool, AgentError> {
                 "PORTS OF INSTANCES ARE NOT CONFINED"
             );
         }
+        let is_wanted = |name| ["process namespaces", "writable layers"].contains(&name);
+        for check in report.checks.iter().filter(|check| is_wanted(check.name) && !check.ok) {
+            tracing::warn!(
+                check = check.name,
+                reason = check.reason,
+                fix = check.fix,
+                "check failed"
+            );
+        }
         return Ok(true);
     };
 

@@ -67,7 +67,8 @@ pub fn probe() -> IsolationReport {
         port_rules(),
         volumes(),
         overlay(),
-process_namespaces(), writable_layers(),
+        process_namespaces(),
+        writable_layers(),
     ];
 
     let failed = checks.iter().find(|check| check.required && !check.ok);
@@ -122,7 +123,8 @@ fn user_namespaces() -> Check {
     )
 }
 
-fn process_namespaces() -> Check {
+/// Checks that this process may create process namespaces.
+pub fn process_namespaces() -> Check {
     let tried = try_in_child(|| Ok(unshare(CloneFlags::CLONE_NEWPID)?));
     let fix = "run as root; under systemd, install this version's unit, whose `RestrictNamespaces` allows `pid`";
     check("process namespaces", false, tried, "instances cannot see each other's processes", fix)

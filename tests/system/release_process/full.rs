@@ -95,12 +95,12 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
         }
 
         let rollout = shop.deploy(&file(""));
-        Dev::kill(ledger.next().process);
+        ledger.next().kill();
         resolve(&rollout, "succeeded");
         ends(&rollout);
 
         let rollout = shop.deploy(&file("idempotent = true"));
-        Dev::kill(ledger.next().process);
+        ledger.next().kill();
         ledger.next().exit(0);
         ends(&rollout);
     });

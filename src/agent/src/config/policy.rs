@@ -234,7 +234,7 @@ impl Policy {
             let is_inside = path.starts_with(own_data)
                 || grant.data_roots.iter().any(|root| path.starts_with(root));
             if !is_inside || !is_plain(&path) {
-                let instead = "name a directory such as \"state\", which is `${data}/state`,";
+                let instead = &format!("write `data = {{ state = {folder:?} }}`");
                 return refuse(
                     format!("the data directory {folder}"),
                     instead,

@@ -397,6 +397,7 @@ impl Pipeline {
                     self.stopped_answering(id).await;
                 }
             }
+            ProbeEvent::Warned(warnings) => self.last.entry(id).or_default().warnings = warnings,
             ProbeEvent::Ended(record) => self.ended(id, record).await,
         }
     }
@@ -577,6 +578,7 @@ impl Pipeline {
         let instances = self.journal.instances.iter().filter(is_own).filter_map(|instance| {
             // An adopted instance starts with assumed failures, which have no answer.
             let has_answer = self.last.get(&instance.id).is_some_and(|seen| seen.probe.is_some());
+            let found = self.last.get(&instance.id).into_iter().flat_map(|seen| &seen.warnings);
             Some(InstanceObserved {
                 service: instance.service.clone(),
                 release: instance.release.clone(),
@@ -586,6 +588,7 @@ impl Pipeline {
                 restarts: instance.restarts,
                 has_data: instance.has_data(),
                 fails_probe: has_answer && decide::fails_probe(&view, instance),
+                warnings: found.chain(&self.context.host.confinement.warning).cloned().collect(),
             })
         });
 

@@ -235,8 +235,8 @@ impl Pipeline {
             handle,
             question,
             private_port,
-            health: instance.settings.settings.health.clone(),
-            stop_timeout: instance.settings.settings.stop.timeout,
+            service: service.clone().into(),
+
             probe_state,
             clock: self.context.clock,
             probe_events: self.probe_events.clone(),

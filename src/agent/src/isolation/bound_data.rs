@@ -203,7 +203,7 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     };
 
     // A service may empty its own directory, so an empty one is lost only if it is another one.
-    let is_foreign = |uid: u32| wanted.owner.is_some_and(|owner| owner.uid.as_raw() != uid);
+    let is_foreign = |uid: u32| wanted.owner.is_some_and(|owner| !owner.includes(uid));
     let is_all_empty = all.iter().all(Directory::is_empty);
     let is_another = match directory.used {
         Some(used) => used.identity != Some(found.identity) || is_foreign(found.owner),
@@ -232,13 +232,13 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     let was_copied = directory.is_expected && !directory.is_familiar && wanted.data.binding > 0;
     if let Some(owner) = wanted.owner
         && was_copied
-        && found.entry_owners.iter().copied().any(is_foreign)
+        && let Some(former) = found.entry_owners.iter().find(|uid| is_foreign(**uid))
     {
         let reason = format!("files in the data directory {path} belong to another user");
         return Err(Refusal {
             blames_target: true,
             reason,
-            hint: owner.chown_hint(&directory.path),
+            hint: owner.chown_hint(&directory.path, *former),
         });
     }
     Ok(())

@@ -3,7 +3,9 @@
 
 use std::{
     collections::BTreeMap,
+    fs::{self, Permissions},
     io,
+    os::unix::fs::{MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -28,8 +30,12 @@ use crate::{
         layout::Layout,
     },
 };
-use swell_pipeline_file::Service;
-use swell_sandbox::shim::{Account, Isolation, ProcessSpec, ServiceImage};
+use swell_pipeline_file::{ImageSetting, Service};
+use swell_records::fleet::observation::InstanceWarning;
+use swell_sandbox::{
+    isolation::process_namespaces,
+    shim::{Account, Isolation, ProcessSpec, ServiceImage},
+};
 use swell_system::{files::failed, memory::memory_bytes};
 use swell_values::{
     ids::{DeploymentId, ServiceName, TargetName},
@@ -38,11 +44,16 @@ use swell_values::{
 };
 use swell_wire::desired::{DesiredData, DesiredRelease};
 
+/// The size limit of an instance's writable layer, unless its service sets one.
+const LAYER_SIZE: ByteSize = ByteSize(1 << 30);
+
 /// The policy of this target, together with the paths that the policy applies to.
 #[derive(Debug, Clone)]
 pub(crate) struct Confinement {
     pub policy: Policy,
     pub layout: Layout,
+    /// The warning that applies to every instance of this target.
+    pub warning: Option<InstanceWarning>,
     data: Arc<BoundData>,
     target: TargetName,
     /// Paths that are hidden from instances, even if they are inside a visible directory.
@@ -80,7 +91,10 @@ impl Confinement {
         let mut layout =
             Layout { data_dir: data_dir.to_owned(), service_data, heirs: BTreeMap::new() };
         upgrade::find_heirs(&mut layout, &data)?;
-        Ok(Self { policy, layout, data, target: options.info.name.clone(), hidden, ids })
+
+        let is_restricted = is_isolated && !process_namespaces().ok;
+        let warning = is_restricted.then_some(InstanceWarning::NoProcessNamespace);
+        Ok(Self { policy, layout, warning, data, target: options.info.name.clone(), hidden, ids })
     }
 
     /// Whether the instances of `service` get private networks on this target.
@@ -110,6 +124,14 @@ impl Confinement {
     ) -> Result<(), Refusal> {
         if let Some(image) = &service.pinned {
             self.admit_image(name, service, image)?;
+        }
+        if self.ids.is_none()
+            && let Some(path) = service.mounts.values().next()
+        {
+            return Err(Refusal::new(
+                format!("a target without isolation cannot mount the data of {name} at {path}"),
+                "run the agent as root, or write `data = [\"NAME\"]` and use `${data}/NAME`",
+            ));
         }
         // Only a service with data waits for the disk that holds data.
         let own_data = if service.data.is_empty() { PathBuf::new() } else { self.layout.data(id) };
@@ -159,6 +181,12 @@ impl Confinement {
         let Some(ids) = &self.ids else {
             return self.open_data(deployment, instance, None).map(|_| Isolation::Bare);
         };
+
+        let grant = self.policy.grant_of(pipeline);
+        // Capabilities in a user namespace would not apply to the host's network.
+        let has_image_users = service.inherits.contains(&ImageSetting::User)
+            && service.user.is_none()
+            && (service.is_private() || grant.capabilities.is_empty());
         let (account, owner) = match &service.user {
             Some(name) => (Account::Named(name.clone()), named_user(name)?),
             None => {
@@ -174,11 +202,16 @@ impl Confinement {
                 })?;
                 (
                     Account::Dynamic { name: format!("swell-{pipeline}"), id },
-                    Owner { uid: id.into(), gid: id.into() },
+                    Owner { uid: id.into(), gid: id.into(), has_image_users },
                 )
             }
         };
-        let grant = self.policy.grant_of(pipeline);
+
+        let writable = self.open_data(deployment, instance, Some(owner))?;
+        let mounts = self.mounts(deployment, service, &writable);
+        if has_image_users && !writable.is_empty() {
+            close_to_others(&self.layout.data(deployment))?;
+        }
         Ok(Isolation::Process(ProcessSpec {
             account,
             groups: grant.groups,
@@ -190,10 +223,35 @@ impl Confinement {
             image: service.pinned.as_ref().map(|image| ServiceImage {
                 layers: layers.stack(&layers::names(image)),
                 user: image.user.clone(),
+                has_own_users: has_image_users,
+                volumes: image.volumes.iter().map(|path| Path::new("/").join(path)).collect(),
             }),
             hidden: self.hidden.clone(),
-            writable: self.open_data(deployment, instance, Some(owner))?,
+            writable,
+            mounts,
+            layer_bytes: service.limits.disk.unwrap_or(LAYER_SIZE).0,
+            network: None,
         }))
+    }
+
+    /// The real path of the data at each of the service's mounts. `outermost` has the real paths of
+    /// the directories that contain them.
+    fn mounts(
+        &self,
+        id: &DeploymentId,
+        service: &Service,
+        outermost: &BTreeMap<PathBuf, PathBuf>,
+    ) -> BTreeMap<PathBuf, PathBuf> {
+        let mut mounts = BTreeMap::new();
+        for (entry, place) in &service.mounts {
+            let path = self.layout.data(id).join(entry);
+            for (outer, real) in outermost {
+                if let Ok(rest) = path.strip_prefix(outer) {
+                    mounts.insert(place.into(), real.join(rest).components().collect());
+                }
+            }
+        }
+        mounts
     }
 
     /// After a rename, a person moves the data to the new name. The user id follows the data.
@@ -262,10 +320,23 @@ impl Confinement {
     }
 }
 
+/// Keeps the target's users out of a deployment's data, which images often leave open to all.
+fn close_to_others(data: &Path) -> Result<(), Refusal> {
+    if !data.metadata().is_ok_and(|found| found.uid() == 0 && found.mode() & 0o007 != 0) {
+        return Ok(());
+    }
+    fs::set_permissions(data, Permissions::from_mode(0o750)).map_err(|error| {
+        Refusal::new(
+            format!("failed to protect {}: {error}", data.display()),
+            "check this target's disk",
+        )
+    })
+}
+
 fn named_user(name: &str) -> Result<Owner, Refusal> {
     let hint = "create it (`useradd --system`), or name another in `user`";
     match User::from_name(name) {
-        Ok(Some(user)) => Ok(Owner { uid: user.uid, gid: user.gid }),
+        Ok(Some(user)) => Ok(Owner { uid: user.uid, gid: user.gid, has_image_users: false }),
         Ok(None) => Err(Refusal::new(format!("this target has no user `{name}`"), hint)),
         Err(errno) => {
             Err(Refusal::new(format!("failed to look up the user `{name}`: {errno}"), hint))

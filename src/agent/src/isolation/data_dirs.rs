@@ -23,6 +23,7 @@ use nix::{
 };
 
 use crate::config::refusal::Refusal;
+use swell_sandbox::shim::IMAGE_IDS;
 
 /// Maximum number of symlinks followed in one path, as in the kernel (path_resolution(7)).
 const LINKS_MAX: u32 = 40;
@@ -34,14 +35,23 @@ const TRIES_MAX: u32 = 8;
 pub(crate) struct Owner {
     pub uid: Uid,
     pub gid: Gid,
+    /// Whether the service has its image's users, to whom it may give its files.
+    pub has_image_users: bool,
 }
 
 impl Owner {
-    /// Tells a person how to give `folder` to this owner, whose name only its instances may know.
-    pub fn chown_hint(self, folder: &Path) -> String {
-        let Self { uid, gid } = self;
+    /// Whether files of the user `uid` are the service's own.
+    pub fn includes(self, uid: u32) -> bool {
+        self.uid.as_raw() == uid || self.has_image_users && IMAGE_IDS.contains(&uid)
+    }
+
+    /// Tells a person how to give the files of `former` in `folder` to this owner, whose name only
+    /// its instances may know.
+    pub fn chown_hint(self, folder: &Path, former: u32) -> String {
+        let Self { uid, gid, has_image_users } = self;
+        let only = if has_image_users { format!(" --from={former}") } else { String::new() };
         let folder = folder.display().to_string().replace('\'', r"'\''");
-        format!("if it is this service's data, run `chown -R {uid}:{gid} '{folder}/'` there")
+        format!("if it is this service's data, run `chown -R{only} {uid}:{gid} '{folder}/'` there")
     }
 }
 
@@ -53,7 +63,7 @@ impl Owner {
 /// exists with another owner, or when a file system call fails.
 pub(crate) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf, Refusal> {
     let found = find_or_make(folder, user);
-    let chown_hint = user.map(|user| user.chown_hint(folder)).unwrap_or_default();
+    let chown_hint = move |former| user.map(|user| user.chown_hint(folder, former));
     let folder = folder.display();
     let hint = "check the directory named in the service's `data`";
     let failed = |reason: String| Refusal {
@@ -67,8 +77,11 @@ pub(crate) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
             .map_err(|error| failed(error.to_string())),
         Err(DataDirError::Taken { owner, user }) => Err(Refusal {
             blames_target: false,
-            reason: format!("the data directory {folder} belongs to {owner}, not to {user}"),
-            hint: chown_hint,
+            reason: format!(
+                "the data directory {folder} belongs to {}, not to {user}",
+                name_of(owner)
+            ),
+            hint: chown_hint(owner).unwrap_or_default(),
         }),
         Err(error) => Err(failed(error.to_string())),
     }
@@ -81,7 +94,7 @@ enum DataDirError {
     #[error("`{}` in the path is a symbolic link owned by {owner}, and only links owned by root are followed", name.display())]
     Link { name: OsString, owner: String },
     #[error("it belongs to {owner}")]
-    Taken { owner: String, user: String },
+    Taken { owner: u32, user: String },
 }
 
 fn system<'a>(what: &'static str, name: &'a OsStr) -> impl FnOnce(Errno) -> DataDirError + 'a {
@@ -142,10 +155,10 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
 
     let Some(user) = user else { return Ok(at) };
     let owner = fstat(&at).map_err(system("looking at", path.as_os_str()))?.st_uid;
-    if owner == user.uid.as_raw() {
+    if user.includes(owner) {
         return Ok(at);
     }
-    Err(DataDirError::Taken { owner: name_of(owner), user: name_of(user.uid.as_raw()) })
+    Err(DataDirError::Taken { owner, user: name_of(user.uid.as_raw()) })
 }
 
 /// The target of `name`, if it is a symlink that is safe to follow. Both the link and its directory
@@ -236,7 +249,7 @@ mod tests {
     }
 
     fn user(id: u32) -> Owner {
-        Owner { uid: id.into(), gid: id.into() }
+        Owner { uid: id.into(), gid: id.into(), has_image_users: false }
     }
 
     fn owner(path: &Path) -> u32 {

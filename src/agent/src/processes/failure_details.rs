@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::listeners::{ONLY_LOOPBACK, OTHER_PORT};
 use crate::{config::refusal::Refusal, decide::Fault, state::journal::Instance};
-use swell_records::fleet::observation::TargetFailure;
+use swell_records::fleet::observation::{InstanceWarning, TargetFailure};
 use swell_sandbox::{
     shim::{ExitRecord, Outcome},
     spool::SpoolReader,
@@ -41,6 +41,7 @@ pub(crate) struct LastSeen {
     pub refusal: Option<Refusal>,
     /// The tail of the instance's output.
     pub output: Vec<u8>,
+    pub warnings: Vec<InstanceWarning>,
 }
 
 impl LastSeen {
@@ -274,6 +275,15 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
         );
     }
 
+    if says(&["no space left on device"]) {
+        return Some("if it has filled its writable layer, raise `limits.disk`".to_owned());
+    }
+    if says(&["read-only file system"]) {
+        let hint = "it can write to its own directory, /tmp and its `data`; if its own directory \
+                    is read-only, run `swell doctor` on the target";
+        return Some(hint.to_owned());
+    }
+
     let needs_root = says(&[
         "operation not permitted",
         "as root",
@@ -283,8 +293,9 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
         "superuser",
     ]);
 
-    let hint = "the image seems to need root, and services run as a user without privileges; use a variant that is made for that, set \
-                `command` to skip its setup, or ask the target's operator to grant `users` and `capabilities`";
+    let hint = "the image runs as its `USER`, and even its root has no privileges on the target; \
+                a service with `user`, or with granted capabilities on the host's network, \
+                cannot switch to the image's users";
     if image.is_some() && needs_root { Some(hint.to_owned()) } else { None }
 }
 

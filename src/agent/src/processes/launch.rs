@@ -89,11 +89,15 @@ impl Launch {
             Some(image) if service.command.is_empty() => image.command.clone(),
             _ => fill_all(&service.command)?,
         };
+        let probe = match service.image_probe() {
+            Some(check) => check.command.clone(),
+            None => fill_all(&service.health.command)?,
+        };
         let policy = &host.confinement.policy;
 
         Ok(Self {
             command: in_folder(command, folder),
-            probe: in_folder(fill_all(&service.health.command)?, folder),
+            probe: in_folder(probe, folder),
             env,
             folder: folder.to_owned(),
             limits: Limits {
@@ -103,7 +107,7 @@ impl Launch {
                 nofile: service.limits.nofile,
             },
             stop: StopPolicy {
-                signal: service.stop.signal.name().to_owned(),
+                signal: service.stop_signal().to_owned(),
                 timeout: service.stop.timeout,
             },
             cgroup: format!(

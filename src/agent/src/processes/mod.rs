@@ -7,6 +7,7 @@
 //! - `watch`: the task that probes a running instance and waits for its exit
 //! - `probe`: runs one health probe
 //! - `listeners`: finds out that a program listens in the wrong place
+//! - `warnings`: finds data that an instance will lose, and a full layer
 //! - `logs`: reads the output of services as lines
 //! - `monitor`: the errors, CPU time and memory of each release's processes
 //! - `console`: a task attempt's output and input, for users who watch it
@@ -21,4 +22,5 @@ pub(crate) mod monitor;
 pub(crate) mod port_conflicts;
 pub(crate) mod ports_in_use;
 pub(crate) mod probe;
+mod warnings;
 pub(crate) mod watch;

@@ -62,7 +62,7 @@ impl Question {
         let at = |port| instance.ports.get(port).map(|port| SocketAddr::new(address, *port));
         let health = &instance.settings.settings.health;
         match health.probe() {
-            Probe::Alive => Question::Alive,
+            Probe::Alive if launch.probe.is_empty() => Question::Alive,
             Probe::Tcp { port } => at(port).map_or(Question::Alive, Question::Tcp),
             Probe::Http { port, path } => {
                 let Instance { release, environment, service, .. } = instance.clone();
@@ -77,7 +77,7 @@ impl Question {
                     path: path.to_owned(),
                 })
             }
-            Probe::Command(_) => Question::Command {
+            Probe::Alive | Probe::Command(_) => Question::Command {
                 runtime: runtime.clone(),
                 dir: dir.to_owned(),
                 command: launch.probe.clone(),

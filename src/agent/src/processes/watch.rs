@@ -3,6 +3,7 @@
 
 use std::{
     path::Path,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -12,9 +13,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{listeners, probe::Question};
+use super::{listeners, probe::Question, warnings};
 use crate::decide::UNHEALTHY_AFTER_FAILURES;
-use swell_pipeline_file::Health;
+use swell_pipeline_file::Service;
+use swell_records::fleet::observation::InstanceWarning;
 use swell_sandbox::{
     runtime::{self, ShimHandle},
     shim::ExitRecord,
@@ -30,11 +32,19 @@ const STOP_GRACE: Duration = Duration::from_secs(15);
 /// Time that a shim gets to report its command's exit before a failed probe counts.
 const END_REPORTED_WITHIN: Duration = Duration::from_secs(5);
 
+/// The shortest time between two searches for warnings.
+const INSPECT_EVERY: Duration = Duration::from_secs(5);
+/// The pause after a search is this many times its length, which limits the cost of a large layer.
+const PAUSE_FACTOR: u32 = 200;
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
 /// What happens to a watched instance.
 #[derive(Debug)]
 pub(crate) enum ProbeEvent {
     /// The probe results changed.
     Changed(ProbeState),
+    /// The instance's warnings changed.
+    Warned(Vec<InstanceWarning>),
     /// The instance and all its processes have exited. The record is `None` if the shim left none.
     Ended(Option<ExitRecord>),
 }
@@ -100,8 +110,7 @@ pub(crate) struct Watch {
     pub question: Question,
     /// The port at which the probe arrives inside a private network.
     pub private_port: Option<u16>,
-    pub health: Health,
-    pub stop_timeout: Millis,
+    pub service: Arc<Service>,
     pub probe_state: ProbeState,
     /// The instant from which this agent counts monotonic milliseconds.
     pub clock: Instant,
@@ -137,13 +146,15 @@ impl Watch {
 
     async fn run(self, stop: CancellationToken) {
         let handle = self.handle.clone();
-        let stop_timeout = self.stop_timeout;
+        let stop_timeout = self.service.stop.timeout;
         let key = self.key;
         let probe_events = self.probe_events.clone();
+        let inspection = inspect(handle.dir(), Arc::clone(&self.service), key, &probe_events);
         let ended = tokio::select! {
             ended = handle.wait() => ended,
             () = stop.cancelled() => end(&handle, stop_timeout).await,
             () = self.probe() => return,
+            () = inspection => return,
         };
 
         let record = match ended {
@@ -172,7 +183,7 @@ impl Watch {
 
     /// Probes the instance repeatedly, and sends an event whenever the results change.
     async fn probe(mut self) {
-        let interval = self.health.interval.as_duration();
+        let interval = self.service.health.interval.as_duration();
         let eager = !matches!(self.question, Question::Command { .. });
         loop {
             let began = Instant::now();
@@ -182,7 +193,7 @@ impl Watch {
                 .then(|| self.handle.stopped_process());
             let result = match stopped.flatten() {
                 Some(pid) => Err(format!("its process {pid} was stopped by a signal")),
-                None => self.question.ask(self.health.timeout.as_duration()).await,
+                None => self.question.ask(self.service.probe_timeout().as_duration()).await,
             };
             let result = result.map_err(|failure| self.explained(failure));
             if result.is_err() && self.handle.has_command_ended() {
@@ -213,6 +224,33 @@ impl Watch {
             };
             sleep(period.saturating_sub(began.elapsed())).await;
         }
+    }
+}
+
+/// Searches for warnings repeatedly, and sends an event whenever they change.
+async fn inspect(
+    dir: &Path,
+    service: Arc<Service>,
+    key: RunKey,
+    events: &mpsc::Sender<(RunKey, ProbeEvent)>,
+) {
+    let mut known = Vec::new();
+    loop {
+        let began = Instant::now();
+        let dir = dir.to_owned();
+        let service = Arc::clone(&service);
+        let found = tokio::task::spawn_blocking(move || warnings::find(&dir, &service)).await;
+        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(INSPECT_EVERY, PAUSE_MAX);
+
+        if let Ok(found) = found
+            && found != known
+        {
+            known.clone_from(&found);
+            if events.send((key, ProbeEvent::Warned(found))).await.is_err() {
+                return;
+            }
+        }
+        sleep(pause).await;
     }
 }
 

@@ -147,6 +147,9 @@ pub struct ImageView {
     pub size_bytes: u64,
     /// Time at which the image was last imported.
     pub imported_at: u64,
+    /// Fields of the image's configuration that are set, and have no effect on a service.
+    #[serde(default)]
+    pub ignored: Vec<String>,
 }
 
 impl From<StoredImage> for ImageView {
@@ -158,6 +161,7 @@ impl From<StoredImage> for ImageView {
             layers: image.layers.len(),
             size_bytes: image.layers.iter().map(|layer| layer.size).sum(),
             imported_at: imported_at.0,
+            ignored: image.ignored.into_iter().collect(),
         }
     }
 }

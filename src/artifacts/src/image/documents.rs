@@ -7,12 +7,12 @@
 use std::{collections::BTreeMap, fmt::Display};
 
 use futures::TryStreamExt as _;
-use oci_spec::image::Config;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
     error::{ImageError, invalid},
     layer::LayerPlan,
+    settings::with_config,
 };
 use crate::{
     blocking_read::read_blocking,
@@ -23,15 +23,12 @@ use crate::{
 };
 use swell_values::{
     digest::Digest,
-    image::{ENV_BYTES_MAX, Image, LAYERS_MAX, Layer},
+    image::{Image, LAYERS_MAX, Layer},
     units::Timestamp,
 };
 
 /// The largest document, in bytes, as in the distribution specification.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
-
-/// Maximum number of exposed ports to keep. The ports are only used in hints.
-const PORTS_MAX: usize = 16;
 
 /// Maximum number of nested indexes above a manifest.
 const INDEXES_MAX: usize = 3;
@@ -65,7 +62,8 @@ struct Platform {
 struct Configuration {
     os: String,
     architecture: String,
-    config: Option<Config>,
+    #[serde(default)]
+    config: serde_json::Value,
     rootfs: RootFs,
 }
 
@@ -141,10 +139,7 @@ pub(super) async fn assemble(
         layers.push(describe_layer(store, stored, diff_id).await?);
     }
 
-    with_config(
-        &config.unwrap_or_default(),
-        Image { digest: first.digest, architecture, layers, ..Image::default() },
-    )
+    with_config(&config, Image { digest: first.digest, architecture, layers, ..Image::default() })
 }
 
 /// Checks a layer, and stores the manifest by which targets fetch it. The same layer always gets
@@ -190,31 +185,4 @@ async fn describe_layer(
     let manifest =
         store.put(stream_of(Manifest::new(packed, origin).to_bytes()), None).await?.digest;
     Ok(Layer { digest, size, diff_id, manifest, unpacked_size })
-}
-
-/// Adds the command, environment, directory, user and ports of `config` to an image.
-fn with_config(config: &Config, image: Image) -> Result<Image, ImageError> {
-    let command: Vec<String> =
-        [config.entrypoint(), config.cmd()].into_iter().flatten().flatten().cloned().collect();
-    let variables = config.env().clone().unwrap_or_default();
-    let folder = config.working_dir().clone().unwrap_or_default();
-    let user = config.user().clone().unwrap_or_default();
-    let all = [variables.join(" "), command.join(" "), folder.clone(), user.clone()].concat();
-    if all.len() > ENV_BYTES_MAX || all.contains('\0') {
-        return Err(invalid(format!(
-            "its environment and command exceed {ENV_BYTES_MAX} bytes, or have a zero byte"
-        )));
-    }
-
-    let pairs = variables
-        .iter()
-        .filter_map(|variable| variable.split_once('='))
-        .filter(|(name, _)| !name.is_empty());
-    let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-
-    // oci-spec lists the ports in a random order.
-    let mut exposed = config.exposed_ports().clone().unwrap_or_default();
-    exposed.sort_unstable();
-    let ports = exposed.iter().filter_map(|port| port.split('/').next()?.parse().ok());
-    Ok(Image { env, command, folder, user, ports: ports.take(PORTS_MAX).collect(), ..image })
 }

@@ -12,6 +12,7 @@ mod error;
 mod import;
 mod layer;
 mod registry;
+mod settings;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

@@ -115,6 +115,12 @@ async fn archive(context: &Context, path: PathBuf) -> Result<(File, u64)> {
 
 fn show(context: &Context, value: &Value, mut images: Vec<ImageView>) -> Result<()> {
     images.sort_by(|one, other| one.names.cmp(&other.names));
+    for image in images.iter().filter(|image| !image.ignored.is_empty()) {
+        let name = image.names.first().unwrap_or(&image.digest);
+        let fields = human::one_line(&image.ignored.join(", "), 1000);
+        context.output.progress(format!("ignored in the configuration of {name}: {fields}"));
+    }
+
     let row = |image: ImageView| {
         let imported = human::ago(image.imported_at, context.now_ms());
         [

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use swell_values::{
     ids::{PortName, TeamName},
-    image::{Image, ImageName},
+    image::{HealthCheck, Image, ImageName},
     units::{ByteSize, Millis},
 };
 
@@ -18,7 +18,7 @@ use crate::{
     Health, Probe, ProxySettings, Thousandths,
     build::{SECRETS_MAX, VariableName, read_env, read_secret_name},
     command::read_command,
- data::{Data, read_disposable},
+    data::{Data, read_disposable},
     quantities::exact_size_if_any,
     read::Value,
     written_forms,
@@ -128,7 +128,10 @@ impl Default for Service {
             env: BTreeMap::new(),
             secrets: BTreeMap::new(),
             user: None,
-            data: Vec::new(),mounts: BTreeMap::new(), disposable: Vec::new(), inherits: Vec::new(),
+            data: Vec::new(),
+            mounts: BTreeMap::new(),
+            disposable: Vec::new(),
+            inherits: Vec::new(),
             limits: Limits::default(),
             health: Health::default(),
             stop: Stop::default(),
@@ -150,6 +153,27 @@ impl Service {
     pub fn speaks_http(&self) -> bool {
         matches!(self.health.probe(), Probe::Http { .. })
             || self.ports.keys().any(|port| port.as_str() == "http")
+    }
+
+    /// The image's health check, if the service runs the entry point and has no probe of its own.
+    pub fn image_probe(&self) -> Option<&HealthCheck> {
+        if !self.command.is_empty() || self.health.probe() != Probe::Alive {
+            return None;
+        }
+        self.pinned.as_ref()?.health_check.as_deref()
+    }
+
+    /// The time after which a probe that has not finished fails.
+    pub fn probe_timeout(&self) -> Millis {
+        self.image_probe().map_or(self.health.timeout, |it| it.timeout.max(self.health.timeout))
+    }
+
+    /// The name of the signal that asks an instance to exit.
+    pub fn stop_signal(&self) -> &str {
+        match self.pinned.as_ref().and_then(|image| image.stop_signal.as_deref()) {
+            Some(signal) if self.inherits.contains(&ImageSetting::StopSignal) => signal,
+            _ => self.stop.signal.name(),
+        }
     }
 
     /// Whether a data directory of this service is, contains or is inside one of `other`.
@@ -230,7 +254,10 @@ impl Service {
                 .filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?)))
                 .collect(),
             user: section.opt("user", read_user),
-            data, mounts, disposable: section.or("disposable", Vec::new(), read_disposable), inherits: Vec::new(),
+            data,
+            mounts,
+            disposable: section.or("disposable", Vec::new(), read_disposable),
+            inherits: Vec::new(),
             limits: section.or("limits", Limits::default(), Limits::read),
             health: section.or("health", Health::default(), Health::read),
             stop: section
@@ -456,7 +483,8 @@ impl Limits {
             cpu: section
                 .opt("cpu", |value| value.decimal(Thousandths(10), Thousandths::whole(1024))),
             nofile: section.opt("nofile", |value| value.integer(16, 1 << 20)),
-            pids: section.opt("pids", |value| value.integer(1, 1 << 20)),disk: section.opt("disk", |value| value.size(ByteSize(16 << 20), ByteSize(1 << 40))),
+            pids: section.opt("pids", |value| value.integer(1, 1 << 20)),
+            disk: section.opt("disk", |value| value.size(ByteSize(16 << 20), ByteSize(1 << 40))),
         };
         section.finish();
         Some(limits)

@@ -7,7 +7,6 @@
 use std::{
     fs::{self, File},
     io::{self, Read as _},
-    net::Shutdown,
     os::unix::net::UnixStream,
     time::{Duration, Instant},
 };
@@ -15,7 +14,10 @@ use std::{
 use nix::{
     errno::Errno,
     sched::{CloneFlags, setns, unshare},
-    sys::{prctl, signal::{SigHandler, Signal, signal}},
+    sys::{
+        prctl,
+        signal::{SigHandler, Signal, kill, signal},
+    },
     unistd::{self, ForkResult, Pid, fork},
 };
 
@@ -52,7 +54,6 @@ impl Drop for NewNamespace {
 /// Process 1 of a namespace. Dropping this value ends the namespace.
 pub(super) struct Init {
     pub pid: Pid,
-    connection: UnixStream,
 }
 
 impl Init {
@@ -69,13 +70,13 @@ impl Init {
 
         drop(theirs);
         connection.read_exact(&mut [0])?;
-        Ok(Self { pid, connection })
+        Ok(Self { pid })
     }
 }
 
 impl Drop for Init {
     fn drop(&mut self) {
-        self.connection.shutdown(Shutdown::Both).ok();
+        kill(self.pid, Signal::SIGKILL).ok();
         let began = Instant::now();
         while reap_ended().is_ok() && began.elapsed() < ENDS_WITHIN {
             std::thread::sleep(Duration::from_millis(1));
@@ -85,6 +86,7 @@ impl Drop for Init {
 
 fn run(shim: Pid, connection: &UnixStream) -> nix::Result<()> {
     prctl::set_name(c"swell-init")?;
+    prctl::set_pdeathsig(Signal::SIGKILL)?;
     // This process sees the host's files, so the instance must not reach it through /proc.
     prctl::set_dumpable(false)?;
     // SAFETY: installs no handler. The kernel reaps the children of a process that ignores SIGCHLD.
@@ -97,7 +99,9 @@ fn run(shim: Pid, connection: &UnixStream) -> nix::Result<()> {
     unistd::dup2_stdin(connection)?;
     // SAFETY: this process never uses or drops those descriptors again.
     Errno::result(unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) })?;
+    // This fails if the shim died before the signal for its death was set.
     unistd::write(io::stdin(), b"!")?;
-    while unistd::read(io::stdin(), &mut [0]) == Err(Errno::EINTR) {}
-    Ok(())
+    loop {
+        unistd::pause();
+    }
 }

@@ -12,6 +12,7 @@ use swell_api::{
 use swell_records::{
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
+    fleet::observation::InstanceWarning,
 };
 use swell_rules::{
     condition::{Cause, Finding},
@@ -56,6 +57,40 @@ pub fn describe(finding: Finding, now: Timestamp) -> Condition {
     let Wording { summary, detail, remedy } = wording(&finding, now);
     let Finding { id, kind, subject, pipeline, count, .. } = finding;
     Condition { id, kind, subject, pipeline, count, summary, detail, remedy }
+}
+
+fn of_warning(service: &str, warning: &InstanceWarning, targets: &str) -> Wording {
+    let at_risk = format!("Service {service} will lose data when it stops");
+    let or_disposable = "if the files may be lost, list the path in `disposable`";
+    match warning {
+        InstanceWarning::DisposableDatabase(path) => Wording::new(
+            at_risk,
+            format!(
+                "save the file before the next deploy or restart, and keep it in a directory \
+                 of `data`; {or_disposable}"
+            ),
+        )
+        .detail(format!("the database file {path} is in the disposable layer on {targets}")),
+        InstanceWarning::DisposableVolume(path) => Wording::new(
+            at_risk,
+            format!("save its files, and write `data = {{ state = {path:?} }}`; {or_disposable}"),
+        )
+        .detail(format!("its image has the volume {path}, and the service has no data there")),
+        InstanceWarning::LayerFull => Wording::new(
+            format!("Service {service} has filled its writable layer on {targets}"),
+            "raise its `limits.disk`, or make it write less; a restart empties the layer",
+        ),
+        InstanceWarning::NoProcessNamespace => reduced_isolation(targets),
+    }
+}
+
+fn reduced_isolation(targets: &str) -> Wording {
+    Wording::new(
+        format!("Instances get no process namespaces on {targets}"),
+        "install this version's swell-agent.service there, whose `RestrictNamespaces` allows \
+         `pid`, and run `systemctl daemon-reload && systemctl restart swell-agent`",
+    )
+    .detail("a release's probe can read the secrets of other instances of its deployment")
 }
 
 fn wording(finding: &Finding, now: Timestamp) -> Wording {
@@ -108,6 +143,12 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
                 UNREACHABLE_REMEDY,
             )
         }
+        Cause::Instance { deployment, service, warning, targets } => of_warning(
+            &format!("{service} of {}", named(deployment)),
+            warning,
+            &reason::targets(targets),
+        ),
+        Cause::IsolationReduced(targets) => reduced_isolation(&reason::targets(targets)),
         Cause::DiskFull(targets) => Wording::new(
             format!("The disk is full on {}", reason::targets(targets)),
             "free space for the agent's directory and the services' data, or enlarge the disk",

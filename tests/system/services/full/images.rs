@@ -122,7 +122,7 @@ fn artifact_runs_in_an_image_on_a_target_without_python_and_hostile_images_stay_
             "network = 'host'\ncommand = ['python3', '-m', 'http.server', '80']",
             "the image's own port 80 needs `ports = { http = 80 }`",
         ),
-        ("command = ['chown', '7', '/srv']", "the image seems to need root"),
+        ("command = ['python3', '-c', 'import os; os.nice(-1)']", "no privileges on the target"),
         ("", "the image of service web has no entry point"),
     ] {
         let why = shop.why(&deploy(lines));

@@ -26,7 +26,8 @@
     if (noun === "build") return to.build(name);
     if (noun === "target") return to.target(name);
     if (item.pipeline && item.environment) return to.deployment(item.pipeline, item.environment);
-    return item.kind === "targets-unreachable" || item.kind === "disk-full" ? "/ui/fleet" : "/ui/cluster";
+    const isOfTargets = ["targets-unreachable", "disk-full", "isolation-reduced"].includes(item.kind);
+    return isOfTargets ? "/ui/fleet" : "/ui/cluster";
   });
 </script>
 

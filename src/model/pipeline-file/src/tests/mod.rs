@@ -63,5 +63,19 @@ fn printed(file: &PipelineFile) -> String {
             section.remove("waves");
         }
     }
+
+    // Writing `stop.signal` overrides the image's signal.
+    for kind in ["service", "accessory"] {
+        let sections = table.get_mut(kind).and_then(toml::Value::as_table_mut);
+        for (_, section) in sections.into_iter().flat_map(|sections| sections.iter_mut()) {
+            let section = section.as_table_mut().unwrap();
+            if section.remove("inherits").is_some_and(|it| it.to_string().contains("stop-signal")) {
+                section["stop"].as_table_mut().unwrap().remove("signal");
+            }
+            if let Some(mounts) = section.remove("mounts") {
+                section["data"] = mounts;
+            }
+        }
+    }
     without_empty_lists(table).to_string()
 }

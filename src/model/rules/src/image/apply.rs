@@ -57,7 +57,9 @@ fn import<T: Tables>(
     let teams = teams_after_import(known.as_ref(), team.as_ref());
     // One team's import must not replace the layers that other teams use.
     let kept = match &known {
-        Some(known) if team.is_some() => known.image.clone(),
+        Some(known) if team.is_some() => {
+            Image { layers: known.image.layers.clone(), ..image.clone() }
+        }
         _ => image.clone(),
     };
 

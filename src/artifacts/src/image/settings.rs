@@ -1,0 +1,144 @@
+//! Reads the `config` object of an image. Each field that is set either reaches the [`Image`], or
+//! is listed in [`Image::ignored`].
+
+use nix::sys::signal::Signal;
+use oci_spec::image::Config;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::error::{ImageError, invalid};
+use swell_values::{
+    image::{ENV_BYTES_MAX, HealthCheck, Image},
+    text::cut,
+    units::Millis,
+};
+
+/// Maximum number of exposed ports to keep. The ports are only used in hints.
+const PORTS_MAX: usize = 16;
+/// Limits on the list of ignored fields.
+const IGNORED_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 64;
+/// Docker's default timeout of a health check, and the longest timeout of a probe.
+const CHECK_TIMEOUT: Millis = Millis::from_secs(30);
+const CHECK_TIMEOUT_MAX: Millis = Millis::from_secs(600);
+
+/// Adds the settings in `written` to an image.
+pub(super) fn with_config(written: &Value, mut image: Image) -> Result<Image, ImageError> {
+    let config = Option::<Config>::deserialize(written).map_err(invalid)?.unwrap_or_default();
+    image.command =
+        [config.entrypoint(), config.cmd()].into_iter().flatten().flatten().cloned().collect();
+    image.folder = config.working_dir().clone().unwrap_or_default();
+    image.user = config.user().clone().unwrap_or_default();
+    image.volumes = config.volumes().iter().flatten().cloned().collect();
+    image.stop_signal = config.stop_signal().as_deref().and_then(signal_name);
+    image.health_check = health_check(&written["Healthcheck"]).map(Box::new);
+
+    let variables = config.env().clone().unwrap_or_default();
+    check_size(&image, &variables)?;
+    let pairs = variables
+        .iter()
+        .filter_map(|variable| variable.split_once('='))
+        .filter(|(name, _)| !name.is_empty());
+    image.env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+
+    // oci-spec lists the ports in a random order.
+    let mut exposed = config.exposed_ports().clone().unwrap_or_default();
+    exposed.sort_unstable();
+    let ports = exposed.iter().filter_map(|port| port.split('/').next()?.parse().ok());
+    image.ports = ports.take(PORTS_MAX).collect();
+
+    let of_check = set_fields(&written["Healthcheck"]).map(|name| format!("Healthcheck.{name}"));
+    let fields = set_fields(written).cloned().chain(of_check);
+    let ignored = fields.filter(|name| !is_honored(name, &image, written)).take(IGNORED_MAX);
+    image.ignored = ignored.map(|name| cut(&name, NAME_BYTES_MAX)).collect();
+    Ok(image)
+}
+
+fn check_size(image: &Image, variables: &[String]) -> Result<(), ImageError> {
+    let mut texts = vec![&image.folder, &image.user];
+    texts.extend(variables.iter().chain(&image.command).chain(&image.volumes));
+    texts.extend(image.health_check.iter().flat_map(|check| &check.command));
+
+    let bytes: usize = texts.iter().map(|text| text.len() + 1).sum();
+    if bytes > ENV_BYTES_MAX || texts.iter().any(|text| text.contains('\0')) {
+        return Err(invalid(format!(
+            "its environment and command exceed {ENV_BYTES_MAX} bytes, or have a zero byte"
+        )));
+    }
+    Ok(())
+}
+
+fn is_honored(field: &str, image: &Image, written: &Value) -> bool {
+    let is_too_high = |id: &str| id.parse::<u64>().is_ok_and(|id| id > u64::from(u16::MAX));
+    match field {
+        "Cmd" | "Entrypoint" | "Env" | "Healthcheck" | "Volumes" | "WorkingDir" => true,
+        "User" => !image.user.split(':').any(is_too_high),
+        "StopSignal" => image.stop_signal.is_some(),
+        "Healthcheck.Test" | "Healthcheck.Timeout" => {
+            image.health_check.is_some() || written["Healthcheck"]["Test"][0] == "NONE"
+        }
+        _ => false,
+    }
+}
+
+/// Docker writes all of its fields, and gives the unused ones an empty value.
+fn set_fields(object: &Value) -> impl Iterator<Item = &String> {
+    let is_set = |value: &Value| match value {
+        Value::Null => false,
+        Value::Bool(is_set) => *is_set,
+        Value::Number(number) => number.as_u64() != Some(0),
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(fields) => !fields.is_empty(),
+    };
+    let fields = object.as_object().into_iter().flatten();
+    fields.filter(move |(_, value)| is_set(value)).map(|(name, _)| name)
+}
+
+fn signal_name(written: &str) -> Option<String> {
+    let signal = match written.parse::<i32>() {
+        Ok(number) => Signal::try_from(number),
+        Err(_) => format!("SIG{}", written.to_ascii_uppercase().trim_start_matches("SIG")).parse(),
+    };
+    signal.ok().map(|signal| signal.as_str().to_owned())
+}
+
+fn health_check(written: &Value) -> Option<HealthCheck> {
+    let test = Vec::<String>::deserialize(&written["Test"]).ok()?;
+    let (kind, words) = test.split_first()?;
+    let command = match kind.as_str() {
+        _ if words.is_empty() => return None,
+        "CMD" => words.to_vec(),
+        "CMD-SHELL" => vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")],
+        _ => return None,
+    };
+
+    let nanoseconds = written["Timeout"].as_u64().filter(|nanoseconds| *nanoseconds > 0);
+    let timeout = nanoseconds.map_or(CHECK_TIMEOUT, |nanoseconds| Millis(nanoseconds / 1_000_000));
+    Some(HealthCheck { command, timeout: timeout.min(CHECK_TIMEOUT_MAX) })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_field_that_is_set_is_honored_or_listed() {
+        let config = json!({
+            "StopSignal": "3", "Volumes": { "/data": {} }, "Tty": false, "Future": "x",
+            "Healthcheck": { "Test": ["CMD-SHELL", "a || b"], "Retries": 5, "Interval": 0 },
+        });
+        let image = with_config(&config, Image::default()).unwrap();
+        assert_eq!(image.stop_signal.unwrap(), "SIGQUIT");
+        assert!(image.volumes.contains("/data"));
+        assert_eq!(image.health_check.unwrap().command, ["/bin/sh", "-c", "a || b"]);
+        assert_eq!(Vec::from_iter(image.ignored), ["Future", "Healthcheck.Retries"]);
+
+        let unusable = json!({ "StopSignal": "SIGRTMIN+3", "User": "100000", "Volumes": null });
+        let image = with_config(&unusable, Image::default()).unwrap();
+        assert_eq!(Vec::from_iter(image.ignored), ["StopSignal", "User"]);
+        assert_eq!(with_config(&Value::Null, Image::default()).unwrap(), Image::default());
+    }
+}
