@@ -2,6 +2,7 @@
 //! chosen targets, and behind HTTPS.
 
 mod acme;
+mod containment;
 mod domains;
 mod full;
 

@@ -1,0 +1,174 @@
+//! Tests what each instance has for itself: a writable layer, data at any path, its processes, and
+//! its image's users.
+
+use std::os::unix::fs::MetadataExt as _;
+
+use super::*;
+
+/// A service that runs `script`, and then serves its working directory.
+fn after_script(script: &str, more: &str) -> String {
+    format!(
+        "[service.web]
+        command = ['sh', '-c', '''{script}; exec python3 -m http.server $PORT''']
+        ports.http = 'auto'
+        stop.drain = '0s'
+        health.min_healthy = '0s'
+        {more}
+        [deploy.production]
+        bake = '0s'"
+    )
+}
+
+fn wait_for_doctor(client: &Client, words: &str) {
+    client.wait_until(&format!("the doctor says `{words}`"), |client| {
+        text(&client.swell(&["doctor"]).stdout).contains(words)
+    });
+}
+
+/// The number of loop devices whose files are in the test's directory.
+fn loop_devices(client: &Client) -> usize {
+    let devices = fs::read_dir("/sys/block").unwrap().flatten();
+    let files = devices.flat_map(|one| fs::read_to_string(one.path().join("loop/backing_file")));
+    files.filter(|file| file.contains(&*client.data().to_string_lossy())).count()
+}
+
+#[test]
+fn application_writes_beside_its_code_up_to_a_limit_and_keeps_only_its_data() {
+    require_root();
+    let dev = Dev::start(1);
+    let shop = Shop::create(&dev);
+    shop.sh("mkdir -p out/logs out/storage/views; echo shipped > out/logs/log");
+    let write = "mkdir tmp && echo started | tee -a logs/log storage/views/log";
+    let fill = "echo rows > db.sqlite3; head -c 99M /dev/zero 2> storage/bytes > tmp/large; \
+                (cd tmp; seq 9999 | xargs touch 2>&1) | head -1 > storage/files";
+    let settings = "health.http = '/'\nlimits.disk = '16MiB'\ndata = { files = './storage' }";
+
+    shop.assert_deployed(&shop.deploy(&after_script(&format!("{write}; {fill}"), settings)));
+    assert!(shop.get("/storage/bytes").contains("No space left"));
+    assert!(shop.get("/storage/files").contains("No space left"));
+    assert_eq!(loop_devices(&dev), 1);
+    wait_for_doctor(&dev, "the database file ./db.sqlite3");
+    wait_for_doctor(&dev, "has filled its writable layer");
+
+    // A task runs the same artifact on the same target.
+    let task = "head -c 8M /dev/zero > large && echo $(cat logs/log storage/views/log)";
+    let said = dev.ok(&["run", "shop", "--env=production", "--", "sh", "-c", task]);
+    assert!(said.contains("shipped started\n"), "{said}");
+
+    shop.assert_deployed(&shop.deploy(&after_script(write, settings)));
+    assert_eq!(shop.get("/logs/log"), "shipped\nstarted\n");
+    assert_eq!(shop.get("/storage/views/log"), "started\nstarted\n");
+    wait_for_doctor(&dev, "nothing is known to be broken");
+
+    Dev::kill(crate::changes::shims(&dev, "web-1")[0]);
+    dev.ok(&["undeploy", "shop", "--env=production", "--yes"]);
+    dev.wait_until("no loop device is left", |dev| loop_devices(dev) == 0);
+}
+
+#[test]
+fn probe_sees_its_own_instance_and_not_that_of_another_release() {
+    require_root();
+    let dev = Dev::start(1);
+    let shop = Shop::create(&dev);
+    shop.assert_deployed(&shop.deploy(&after_script("cd /tmp", "health.http = '/'")));
+
+    let search = "grep -aho SWELL_RELEASE=shop@. /proc/*/environ >> /tmp/seen; \
+                  grep -qsx python3 /proc/*/comm && echo > /dev/tcp/127.0.0.1/$PORT";
+    let probe = format!("health.command = ['bash', '-c', '{search}']\nhealth.timeout = '10s'");
+    shop.assert_deployed(&shop.deploy(&after_script("cd /tmp", &probe)));
+    dev.wait_until("the new release serves", |dev| {
+        ask(dev.gateway, HOST, "/seen").is_ok_and(|(status, _)| status == 200)
+    });
+    let seen = shop.get("/seen");
+    assert!(seen.contains("shop@2") && !seen.contains("shop@1"), "{seen}");
+}
+
+mod full {
+    use nix::libc;
+
+    use super::*;
+    use crate::test_images;
+
+    #[test]
+    fn root_of_an_image_switches_users_and_has_no_privilege_on_the_target() {
+        require_root();
+        let layout = test_images::layout("redis");
+        crate::network::enter();
+        let dev = Dev::start(1);
+        let shop = Shop::create(&dev);
+        let deploy = |more: &str| {
+            let rollout = shop.deploy(&format!(
+                "[service.db]\nimage = 'redis'\nstop.drain = '0s'\n{more}
+                health = {{ command = ['redis-cli', 'ping'], min_healthy = '0s', timeout = '10s' }}
+                [deploy.production]\nbake = '0s'"
+            ));
+            assert_eq!(rollout["state"], "deployed", "{}", shop.why(&rollout));
+        };
+        let run = |line: &str| {
+            let script = format!("exec 2>&1; {line}; true");
+            dev.ok(&["run", "shop", "--env=production", "--", "sh", "-c", &script])
+        };
+        test_images::import(&dev, "redis");
+        deploy("");
+        wait_for_doctor(&dev, "its image has the volume /data");
+
+        deploy("data = { rows = '/data' }");
+        assert!(run("echo $(id -u) $(stat -c %U /etc/passwd /data)").contains("0 root redis"));
+        for attack in [
+            "mknod /disk b 7 0",
+            "hostname taken",
+            "mount -t tmpfs none /tmp",
+            "ip link set lo down",
+            "echo 1 > /proc/sys/vm/stat_interval",
+            "cat /proc/1/environ",
+            "kill -0 1",
+        ] {
+            let said = run(&format!("({attack}) || echo refused"));
+            assert!(said.contains("refused") && !said.contains("not found"), "{attack}: {said}");
+        }
+
+        // The stored owner depends on neither the target nor the deployment.
+        run("echo kept > /data/note; chown 7 /data/note");
+        let note = shop.sh(&format!("find {} -name note", dev.data().display()));
+        assert_eq!(fs::metadata(note.trim()).unwrap().uid(), 0x7100_0007);
+
+        shop.sh(&format!(
+            "cp -rL {layout} next; umoci config --image next:latest --config.user redis"
+        ));
+        dev.ok(&["image", "import", "next", "--name", "redis"]);
+        deploy("data = { rows = '/data' }");
+        assert!(run("touch /data/new && echo $(id -un) $(cat /data/note)").contains("redis kept"));
+    }
+
+    /// Does to this thread and its children what `RestrictNamespaces` does without `pid`.
+    fn forbid_process_namespaces() {
+        let step =
+            |code: u32, k: u32, jf: u8| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+        let load = |offset| step(libc::BPF_LD | libc::BPF_ABS, offset, 0);
+        let mut steps = [
+            load(0),
+            step(libc::BPF_JMP | libc::BPF_JEQ, libc::SYS_unshare as u32, 3),
+            load(16),
+            step(libc::BPF_JMP | libc::BPF_JSET, libc::CLONE_NEWPID as u32, 1),
+            step(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32, 0),
+            step(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
+        ];
+        let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+        // SAFETY: the kernel only copies the program, as seccomp(2) documents.
+        let result = unsafe {
+            libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program)
+        };
+        assert_eq!(result, 0);
+    }
+
+    #[test]
+    fn release_starts_without_process_namespaces_and_the_doctor_names_the_unit() {
+        require_root();
+        forbid_process_namespaces();
+        let dev = Dev::start(1);
+        let shop = Shop::create(&dev);
+        let settings = "data = ['state']\nhealth.command = ['test', '-e', '${data}/state/rows']";
+        shop.assert_deployed(&shop.deploy(&after_script("touch ${data}/state/rows", settings)));
+        wait_for_doctor(&dev, "install this version's swell-agent.service");
+    }
+}
