@@ -2,14 +2,15 @@
 //! mounts only the system directories and the paths in the spec. Anything that is not listed is
 //! therefore absent.
 
-use std::{collections::BTreeMap, 
+use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io,
     os::{
         fd::{AsRawFd, FromRawFd},
         unix::fs::symlink,
     },
-path::{Path, PathBuf},
+    path::{Path, PathBuf},
 };
 
 use nix::{
@@ -18,11 +19,14 @@ use nix::{
     fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2},
     mount::{MntFlags, MsFlags, mount, umount2},
     sys::stat::{Mode, umask},
-    unistd::{chdir, pivot_root},
+    unistd::{chdir, getpid, getppid, pivot_root},
 };
 
 use super::{
-    credentials::Identity, first_data, image_root, layer::{OVER_IMAGE, OVER_RELEASE}, root_parts::RootParts,
+    credentials::Identity,
+    first_data, image_root,
+    layer::{OVER_IMAGE, OVER_RELEASE},
+    root_parts::RootParts,
     secrets::{SECRETS_FOLDER, ShimSecrets},
     spec::{Account, BUILD_FOLDERS, ProcessSpec},
 };
@@ -101,7 +105,8 @@ impl NewRoot<'_> {
 
         // Parents come first, so that a longer path overrides a shorter one.
         contents.sort_by(|(one, _), (other, _)| one.cmp(other));
-        let (in_proc, others) = contents.into_iter().partition(|(path, _)| path.starts_with("/proc"));
+        let (in_proc, others) =
+            contents.into_iter().partition(|(path, _)| path.starts_with("/proc"));
         self.place_all(others)?;
         self.place_all(network_files)?;
         self.name_user()?;
@@ -111,14 +116,17 @@ impl NewRoot<'_> {
         // Mount /proc last, because a symlink in the image to /proc/1/root would lead root back to
         // the host's files.
         let proc = Path::new("/proc");
-        mount_new("proc", proc, "hidepid=invisible").map_err(failed("mount", proc))?;
+        self.mount_proc(proc).map_err(failed("mount", proc))?;
         self.place_all(in_proc)?;
         if self.process.image.is_some() {
             return Ok(());
         }
 
-        let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-        mount(NONE, root, NONE, flags, NONE).map_err(io::Error::from).map_err(failed("make read-only", root))
+        let flags =
+            MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+        mount(NONE, root, NONE, flags, NONE)
+            .map_err(io::Error::from)
+            .map_err(failed("make read-only", root))
     }
 
     /// The temporary directories, and what the instance sees of the host.
@@ -152,7 +160,8 @@ impl NewRoot<'_> {
         let mut trees = Trees::new();
         for (path, source) in sources {
             // Refuse symlinks: the service may have placed one since the agent checked the path.
-            let tree = copy_mounts(source, ResolveFlag::RESOLVE_NO_SYMLINKS, libc::MOUNT_ATTR_NODEV);
+            let tree =
+                copy_mounts(source, ResolveFlag::RESOLVE_NO_SYMLINKS, libc::MOUNT_ATTR_NODEV);
             let tree = tree.map_err(failed("open", source))?;
             if let Some(ids) = self.parts.data_ids.get(source) {
                 match set_attributes(&tree, libc::MOUNT_ATTR_IDMAP, Some(ids)) {
@@ -167,7 +176,10 @@ impl NewRoot<'_> {
     }
 
     /// Adds the release to `contents`, and returns one more mount of it.
-    fn add_release(&self, contents: &mut Vec<(PathBuf, Content)>) -> Result<Option<File>, FileError> {
+    fn add_release(
+        &self,
+        contents: &mut Vec<(PathBuf, Content)>,
+    ) -> Result<Option<File>, FileError> {
         let Some(release) = &self.process.release else { return Ok(None) };
         let writable = self.overlay_release(release).inspect_err(|error| {
             tracing::warn!(%error, "failed to make the release writable");
@@ -232,7 +244,9 @@ impl NewRoot<'_> {
             attach(&tree, path).map_err(failed("mount", path))?;
         }
         for (path, tree) in data {
-            self.own.create_folders(path).map_err(failed("create a directory for data at", path))?;
+            self.own
+                .create_folders(path)
+                .map_err(failed("create a directory for data at", path))?;
             first_data::fill(tree, path, self.own).map_err(failed("fill the data at", path))?;
         }
         Ok(())
@@ -285,8 +299,28 @@ impl NewRoot<'_> {
         self.own.create_folders(self.cwd).map_err(failed("create", self.cwd))
     }
 
+    /// The users of an image see each other's processes, if there are no foreign ones.
+    fn mount_proc(&self, proc: &Path) -> io::Result<()> {
+        let has_process_namespace = getppid().as_raw() == 0;
+        if self.own.image.is_none() || !has_process_namespace {
+            return mount_new("proc", proc, "hidepid=invisible");
+        }
+        mount_new("proc", proc, "")?;
+
+        // Hide process 1, which lists the host's mounts. Images log to /proc/1/fd/1, and expect
+        // the command's descriptors there.
+        let command = getpid().as_raw();
+        if command != 1 {
+            mount_new("tmpfs", &proc.join("1"), "mode=555")?;
+            symlink(format!("../{command}/fd"), proc.join("1/fd"))?;
+        }
+        Ok(())
+    }
+
     fn place_all(&self, contents: Vec<(PathBuf, Content)>) -> Result<(), FileError> {
-        contents.iter().try_for_each(|(path, content)| self.place(path, content).map_err(failed("mount", path)))
+        contents.iter().try_for_each(|(path, content)| {
+            self.place(path, content).map_err(failed("mount", path))
+        })
     }
 
     fn place(&self, path: &Path, content: &Content) -> io::Result<()> {
@@ -347,8 +381,8 @@ pub(super) fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) ->
 
     // SAFETY: the kernel just gave us this descriptor, and nobody else has it.
     let tree = unsafe { File::from_raw_fd(tree as i32) };
-set_attributes(&tree, attributes | libc::MOUNT_ATTR_NOSUID, None)?;
-Ok(tree)
+    set_attributes(&tree, attributes | libc::MOUNT_ATTR_NOSUID, None)?;
+    Ok(tree)
 }
 
 fn set_attributes(tree: &File, attributes: u64, ids: Option<&File>) -> nix::Result<()> {
@@ -366,11 +400,12 @@ fn set_attributes(tree: &File, attributes: u64, ids: Option<&File>) -> nix::Resu
             libc::SYS_mount_setattr,
             tree.as_raw_fd(),
             c"".as_ptr(),
-WHOLE_TREE,
+            WHOLE_TREE,
             &raw const change,
             size_of_val(&change),
         )
-    }).map(drop)
+    })
+    .map(drop)
 }
 
 /// Mounts a `tree` of [`copy_mounts`] at `path`, which is created where it is missing.
