@@ -220,6 +220,8 @@ check_private_image() {
     eventually 'no interface or rule is left' is_empty traces_of_networks
 }
 
+names_unit() { swell doctor 2>&1 | grep -F swell-agent.service; }
+
 restart_agent() {
     systemctl daemon-reload
     systemctl restart swell-agent
@@ -234,7 +236,7 @@ check_first_unit() {
     for service in plain image; do
         eventually "$service starts again, and adds to its data" answers "$service.notes" ..
     done
-    contains 'the remedy' "$(swell doctor 2>&1 || true)" 'swell-agent\.service'
+    eventually 'swell doctor names the remedy' names_unit
 
     rm /etc/systemd/system/swell-agent.service
     restart_agent

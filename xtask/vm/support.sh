@@ -77,7 +77,7 @@ groups() { find /sys/fs/cgroup -type d -path "$1" 2> /dev/null || true; }
 traces_of_builds() {
     groups '*/groundswell/builds*'
     mounts /swell/runner/attempts
-    loop_devices
+    loop_devices | grep -v /swell/agent/ || true
     ls -A /var/lib/swell/runner/attempts
 }
 

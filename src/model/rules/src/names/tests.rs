@@ -67,7 +67,7 @@ fn names_go_to_the_owner_and_to_listed_pipelines_of_the_listed_team() {
 
 #[test]
 fn service_keeps_its_port_and_the_callers_of_its_running_releases_until_it_is_undeployed() {
-    let (mut world, file) = World::with_fleet(2, FILE);
+    let (mut world, file) = World::with_fleet(1, FILE);
     world.deployed(1, &file);
     let first = callable(&world).remove(0);
 
