@@ -42,8 +42,7 @@ fn start_deploy(site: &Site, pipeline: &str, services: &str, bake: &str) {
 }
 
 /// Deploys `billing`, which lets `shop` call its `api`.
-fn start() -> Site {
-    let site = Site::start(1);
+fn with_pipelines(site: Site) -> Site {
     let pipelines =
         [("billing", billing("api", "callers = ['shop']")), ("shop", service("web", "shop", ""))];
     for (pipeline, services) in &pipelines {
@@ -73,7 +72,7 @@ fn internal_ports(site: &Site, service: &str) -> Vec<SocketAddr> {
 
 #[test]
 fn only_a_listed_pipeline_calls_an_internal_service_and_its_calls_roll_a_bad_release_back() {
-    let site = start();
+    let site = with_pipelines(Site::start(1));
     let vault = internal_ports(&site, "vault")[0];
     let from_target = site.targets["web-1"].run(|| ask(vault, "any", "/call/api:8000"));
     assert_eq!(from_target.unwrap().1, "api", "a sibling has a short name, with its own port");
@@ -105,10 +104,45 @@ fn only_a_listed_pipeline_calls_an_internal_service_and_its_calls_roll_a_bad_rel
 
 mod full {
     use super::*;
+    use crate::backups::finish_despite_crashes;
+
+    #[test]
+    fn service_that_a_restored_backup_lacks_stays_callable_and_hidden() {
+        let site = Site::start(1);
+        site.ok(&["backup", "keygen", "key"]);
+        site.ok(&["backup", "create", "backup", "--to", "key.pub"]);
+        let site = with_pipelines(site);
+        let assert_unchanged = || {
+            assert_eq!(call(&site, API), "api");
+            assert_eq!(ask(site.gateway, "api.billing.production", "/").unwrap().0, 404);
+        };
+
+        // At first only the gateway knows the service.
+        site.servers.kill("web-1");
+        site.servers.empty(1);
+        let restore = ["backup", "restore", "backup", "--key", "key", "--yes"];
+        finish_despite_crashes(&site.servers, 1, &restore, &[]);
+        let path = "/v1/deployments";
+        site.wait_until("the gateway has reported", |client| {
+            client.get(path).to_string().contains("billing")
+        });
+        for _ in 0..100 {
+            assert_unchanged();
+        }
+
+        site.servers.restart("web-1");
+        let fresh = SocketAddr::from((ROUTER, 8080));
+        site.servers.add_gateway_at("fresh", fresh, None);
+        site.wait_until("a new gateway has the routes", |_| {
+            assert_unchanged();
+            ask(fresh, "web.shop.production", "/").is_ok_and(|(status, _)| status == 200)
+        });
+        assert_eq!(ask(fresh, "api.billing.production", "/").unwrap().0, 404);
+    }
 
     #[test]
     fn calls_outlast_a_gateway_the_servers_and_a_reboot_and_end_with_the_permission() {
-        let site = start();
+        let site = with_pipelines(Site::start(1));
         let flags =
             ["gateway", "--listen=127.0.0.1:0", "--admin=127.0.0.1:0", "--internal=0.0.0.0:3000"];
         site.servers.add_machine("second", &flags, &["--all-envs"], None);

@@ -16,7 +16,7 @@ use swell_records::{
 };
 use swell_rules::names::{self, Gateways, Participant};
 use swell_values::ids::{DeploymentId, EnvironmentName, PipelineName};
-use swell_wire::names::{AddressUpdate, Names, TargetsHash};
+use swell_wire::names::{AddressUpdate, Names, TargetsChange, TargetsHash};
 
 use crate::{assignments::Assignments, target_addresses::TargetAddresses};
 
@@ -134,15 +134,20 @@ impl Addresses {
 
         let mut update = AddressUpdate {
             names: None,
-            detached: BTreeSet::new(),
+            detached: environments.iter().flat_map(|shared| shared.detached.clone()).collect(),
             targets: self.targets.since(sent.targets),
         };
+        let was_restoring = sent.environments.iter().any(|shared| !shared.detached.is_empty());
+        if was_restoring && update.detached.is_empty() {
+            // The agent has kept targets that the cluster may never have had.
+            update.targets = vec![TargetsChange::All(self.targets.all())];
+        }
+
         // Equal pointers make this comparison cheap.
         if environments != sent.environments {
             let mut names = self.gateways.listeners();
             for shared in &environments {
                 names.deployments.extend(shared.names.deployments.clone());
-                update.detached.extend(shared.detached.iter().cloned());
             }
             update.names = Some(names);
         }

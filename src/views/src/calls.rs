@@ -64,6 +64,9 @@ fn caller_problems<T: ReadTables>(
             };
         match check_caller(&callee, caller, found.as_ref()) {
             Ok(()) => {}
+            Err(CallObstacle::NotDeployed) if caller.team.is_some() => {
+                problems.push(format!("the caller {caller} is not deployed in {environment}"));
+            }
             Err(CallObstacle::NotDeployed) => problems.push(format!(
                 "the caller {caller} is not deployed in {environment}; for a pipeline of another \
                  team, write TEAM/PIPELINE"

@@ -1,6 +1,7 @@
 <!-- Links to the services of a deployment, as their users reach them. -->
 <script lang="ts">
   import type { Addresses } from "../api/types";
+  import Sentence from "./Sentence.svelte";
 
   let { services }: { services: Addresses["services"] } = $props();
 
@@ -18,7 +19,7 @@
       {/each}
       {#if calls}
         <span><code>{calls.url}</code> <span class="muted">for {["this pipeline", ...calls.callers].join(", ")}</span></span>
-        {#each calls.problems as problem}<span class="problem">{problem}</span>{/each}
+        {#each calls.problems as problem}<span class="problem muted"><Sentence text={problem} begins /></span>{/each}
       {/if}
     </li>
   {/each}

@@ -413,12 +413,13 @@ impl Session {
     ) -> Result<Infallible, DisconnectReason> {
         let mut pace = UpdatePace::new(self.shared.published.subscribe());
         let admitted = known::admit(node, hello).await?;
-        let (held, surveyed) = survey::gateway(node, hello, link).await.map_err(|error| {
-            tracing::warn!(gateway = %hello.name, %error, "failed to survey a gateway");
-            DisconnectReason::NotSurveyed
-        })?;
+        let (held, internal, surveyed) =
+            survey::gateway(node, hello, link).await.map_err(|error| {
+                tracing::warn!(gateway = %hello.name, %error, "failed to survey a gateway");
+                DisconnectReason::NotSurveyed
+            })?;
         let index_min = admitted.max(surveyed);
-        let mut gateway = GatewayRoutes::new(hello).holding(held);
+        let mut gateway = GatewayRoutes::new(hello).holding(held).holding_internal(internal);
 
         let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
         let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();

@@ -11,7 +11,7 @@ use swell_projections::routes::HeldRoutes;
 use swell_raft::Node;
 use swell_records::{
     cluster::Cluster,
-    domain::{DomainAction, Sites},
+    domain::{DomainAction, InternalSites, Sites},
     restore::{Restore, RestoreAction, Sighting},
     rollout::Deployment,
     tables::{ReadTables as _, Scan, TablesError},
@@ -75,13 +75,13 @@ pub(crate) async fn agent(
     Ok(node.propose(Proposal::new(action, principal)).await?.index)
 }
 
-/// Fetches a gateway's routes if a deployment may be detached. Also returns the first log index
-/// whose routes the gateway may be sent.
+/// Fetches a gateway's routes and internal ports if a deployment may be detached. Also returns the
+/// first log index whose routes the gateway may be sent.
 pub(crate) async fn gateway(
     node: &Node,
     hello: &GatewayHello,
     link: &mut Link<GatewayToServer, ServerToGateway>,
-) -> Result<(HeldRoutes, u64), SurveyError> {
+) -> Result<(HeldRoutes, InternalSites, u64), SurveyError> {
     let view = node.view();
     if Restore::load(&view)?.is_none() || awaits_upgrade(hello.version) {
         return Ok(Default::default());
@@ -99,14 +99,15 @@ pub(crate) async fn gateway(
     let fetched = timeout(SILENCE_MAX.as_duration(), fetch_routes(link)).await;
     let (mut held, sites) = fetched.map_err(|_| SurveyError::NoAnswer)??;
     held.retain(|service, _| hello.serves.contains(service));
+    let internal = sites.internal.clone();
 
     if !is_from_before {
-        return Ok((held, 0));
+        return Ok((held, internal, 0));
     }
 
     record_sites(node, hello, sites).await?;
     let index = record_routes(node, hello, &held).await?;
-    Ok((held, index))
+    Ok((held, internal, index))
 }
 
 async fn fetch_routes(

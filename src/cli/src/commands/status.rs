@@ -11,7 +11,7 @@ use super::{
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    follow::{FollowedResource, ResourceKind, counts, follow, other_details, verdict},
+    follow::{FollowedResource, ResourceKind, call_lines, counts, follow, other_details, verdict},
     human,
     once::Once,
     output::info,
@@ -232,6 +232,9 @@ fn with_rollout_details(mut out: String, rollout: &RolloutView, now: u64) -> Str
     let mut once = Once::after(&out);
     out.extend(rollout.verdicts.iter().map(|record| format!("  {}\n", verdict(record, &mut once))));
     out.extend(traffic::arms(rollout).map(traffic::comparison));
+
+    let services = rollout.addresses.iter().flat_map(|addresses| &addresses.services);
+    out.extend(services.flat_map(call_lines).map(|line| line + "\n"));
     out
 }
 

@@ -236,7 +236,7 @@ impl FollowedResource {
 }
 
 /// Says where a service is called, if its pipeline file asks for calls.
-fn call_lines(addresses: &ServiceAddresses) -> Vec<String> {
+pub fn call_lines(addresses: &ServiceAddresses) -> Vec<String> {
     let ServiceAddresses { service, calls: Some(calls), .. } = addresses else { return Vec::new() };
     let callers = match calls.callers.as_slice() {
         [] if calls.internal => "its own pipeline".to_owned(),

@@ -44,6 +44,7 @@ pub struct AddressBook {
 impl AddressBook {
     /// Applies the next update of a session.
     pub fn apply(&mut self, update: AddressUpdate) {
+        let is_restoring = !update.detached.is_empty();
         if let Some(mut names) = update.names {
             for deployment in update.detached {
                 let Some(known) = self.names.deployments.remove(&deployment) else { continue };
@@ -57,6 +58,8 @@ impl AddressBook {
 
         for change in update.targets {
             match change {
+                // A restored cluster may not know every target yet.
+                TargetsChange::All(targets) if is_restoring => self.targets.extend(targets),
                 TargetsChange::All(targets) => self.targets = targets,
                 TargetsChange::Added(address) => drop(self.targets.insert(address)),
                 TargetsChange::Removed(address) => drop(self.targets.remove(&address)),

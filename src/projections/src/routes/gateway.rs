@@ -9,7 +9,10 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use swell_records::{domain::Sites, rollout::Split};
+use swell_records::{
+    domain::{InternalSites, Sites},
+    rollout::Split,
+};
 use swell_values::{
     digest::Digest,
     service::{ServedServices, ServiceKey},
@@ -67,6 +70,8 @@ pub struct GatewayRoutes {
     knows_proxy_settings: bool,
     /// The gateway's own routes to detached deployments.
     inherited: HeldRoutes,
+    /// The internal ports and the targets that it had with those routes.
+    inherited_internal: InternalSites,
     /// State version and hash of the table that the gateway claims to have. `None` once that table
     /// has been compared with the routes.
     claimed: Option<(StateVersion, RoutesHash)>,
@@ -97,6 +102,7 @@ impl GatewayRoutes {
             subset: Subset::new(hello),
             knows_proxy_settings: hello.version >= PROXY_SETTINGS_SINCE,
             inherited: HeldRoutes::new(),
+            inherited_internal: InternalSites::default(),
             claimed: Some((hello.state_version, hello.hash)),
             services: BTreeMap::new(),
             sites: ServiceHash::of_sites(&Sites::default()),
@@ -113,6 +119,11 @@ impl GatewayRoutes {
     /// Lets the gateway keep those of `inherited` that lead to detached deployments.
     pub fn holding(self, inherited: HeldRoutes) -> Self {
         Self { inherited, ..self }
+    }
+
+    /// Lets the gateway keep the internal ports of detached deployments.
+    pub fn holding_internal(self, inherited_internal: InternalSites) -> Self {
+        Self { inherited_internal, ..self }
     }
 
     /// The route that this gateway should have to `service`.
@@ -272,7 +283,9 @@ impl GatewayRoutes {
             changed.map_or_else(known, |changed| changed.into_iter().cloned().collect());
 
         changed.extend(self.inherited.keys().cloned());
-        let are_sites_current = is_same_log && routes.sites_changed_at() <= self.compared.index;
+        let are_sites_current = is_same_log
+            && self.inherited_internal.is_empty()
+            && routes.sites_changed_at() <= self.compared.index;
         let sites = if are_sites_current { None } else { self.changed_sites(routes) };
         let mut update = RouteUpdate {
             from: Some(self.sent),
@@ -314,7 +327,8 @@ impl GatewayRoutes {
 
     /// Returns the gateway's sites if they have changed, and counts them as sent.
     fn changed_sites(&mut self, routes: &Routes) -> Option<Arc<Sites>> {
-        let sites = routes.sites.of_gateway(&self.name, &self.serves);
+        self.inherited_internal.services.retain(|service, _| routes.detachment(service).is_some());
+        let sites = routes.sites.of_gateway(&self.name, &self.serves, &self.inherited_internal);
         let before = std::mem::replace(&mut self.sites, ServiceHash::of_sites(&sites));
         self.hash.remove(before);
         self.hash.add(self.sites);

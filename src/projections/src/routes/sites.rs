@@ -1,11 +1,11 @@
 //! The domains, maintenance pages and callable services of the cluster, and the part of them that
 //! one gateway gets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swell_records::{
     change::Change,
-    domain::{CallableService, Domain, Maintenance, Sites},
+    domain::{CallableService, Domain, InternalSites, Maintenance, Sites},
     tables::{Key, ReadTables, Record as _, Scan, Table, TablesError},
 };
 use swell_values::service::ServedServices;
@@ -59,8 +59,14 @@ impl AllSites {
         self.changed_at = index;
     }
 
-    /// The sites of the gateway `name`. What it kept through a restore takes precedence.
-    pub fn of_gateway(&self, name: &str, serves: &ServedServices) -> Sites {
+    /// The sites of the gateway `name`. The domains that it kept through a restore take precedence,
+    /// and `inherited` fills the gaps in its internal ports.
+    pub fn of_gateway(
+        &self,
+        name: &str,
+        serves: &ServedServices,
+        inherited: &InternalSites,
+    ) -> Sites {
         let mut sites = Sites::default();
         let added = self.domains.values().filter(|domain| !domain.is_kept());
         let kept = self.domains.values().filter(|domain| domain.kept_by.contains(name));
@@ -77,9 +83,19 @@ impl AllSites {
             sites.internal.services.insert(callable.service.clone(), callable.offset);
         }
 
+        let mut taken: BTreeSet<u16> = sites.internal.services.values().copied().collect();
+        for (service, offset) in &inherited.services {
+            if taken.insert(*offset) {
+                sites.internal.services.entry(service.clone()).or_insert(*offset);
+            }
+        }
+
         sites.limit_to(serves);
         if !sites.internal.is_empty() {
             sites.internal.targets = self.targets.all();
+            if !inherited.is_empty() {
+                sites.internal.targets.extend(&inherited.targets);
+            }
         }
         sites
     }
@@ -107,7 +123,11 @@ mod tests {
         }
 
         let targets = |gateway: &str, serves: ServedServices| -> Vec<String> {
-            all.of_gateway(gateway, &serves).domains.values().map(ToString::to_string).collect()
+            all.of_gateway(gateway, &serves, &InternalSites::default())
+                .domains
+                .values()
+                .map(ToString::to_string)
+                .collect()
         };
         assert_eq!(targets("edge", ServedServices::All), ["shop/production/web"]);
         assert_eq!(targets("rogue", ServedServices::All), ["blog/dev/web"]);
