@@ -12,6 +12,7 @@ const FILE: &str = r#"
 [service.app]
 image = "redis"
 command = ["sleep", "1000"]
+disposable = ["/data"]
 health.min_healthy = "0s"
 
 [task.migrate]

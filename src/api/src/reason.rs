@@ -7,6 +7,7 @@ use swell_records::{
     event::{DataKey, Event, EventKind},
     pipeline::SkipReason,
     protection::Promotion,
+    rejection::Rejection,
     release::REF_MOVED,
     rollout::{
         BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, Rollout,
@@ -338,6 +339,10 @@ pub fn end(reason: &EndReason, compared: &Compared) -> String {
             why.clone().unwrap_or_else(|| format!("aborted by {}", by.name))
         }
         EndReason::Superseded { by } => format!("{by} took its place in the queue"),
+        // The request had succeeded, so nobody has seen the hint.
+        EndReason::Rejected(rejection) if matches!(**rejection, Rejection::Accessory(_)) => {
+            format!("{rejection}; {}", rejection.hint())
+        }
         EndReason::Rejected(rejection) => rejection.to_string(),
         EndReason::Preempted { by, why: Some(why) } => format!("{by} rolls back: {why}"),
         EndReason::Preempted { by, why: None } => format!("{by} rolls back"),
@@ -575,7 +580,6 @@ pub fn event_why(event: &Event) -> Option<String> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use swell_records::rejection::Rejection;
     use swell_values::{
         digest::Digest,
         event_seq::EventSeq,

@@ -122,7 +122,7 @@ fn django_comes_up_from_one_push_and_no_deploy_restarts_its_databases() {
         site.ok(&["image", "import", &test_images::layout(image), "--name", name]);
     }
     fs::write(site.folder.path().join("password"), "correct-horse-battery").unwrap();
-    swell(&site, "secret set db_password --pipeline shop --file password");
+    swell(&site, &command_with("secret set"));
 
     let repo = Repo::of(site.folder.path(), "shop", source.path());
     push(&site, &repo, 0);
@@ -186,7 +186,8 @@ fn accessory_keeps_its_data_through_a_drain_a_restore_and_a_second_environment()
     site.servers.empty(1);
     let restore = ["backup", "restore", "backup", "--key", "key", "--yes"];
     finish_despite_crashes(&site.servers, 1, &restore, &[]);
-    wait_for_status(&site, "shop+store@2 runs on web-1, web-2");
+    wait_for_status(&site, &format!("shop+store@2 runs on {home}\n"));
+    wait_for_status(&site, "shop@2 runs on web-1, web-2");
     test_images::import(&site, "redis");
     upload(&site, 3, FILE);
     swell(&site, "deploy shop --migration run");
@@ -202,5 +203,8 @@ fn accessory_keeps_its_data_through_a_drain_a_restore_and_a_second_environment()
     assert!(!site.swell(&["deploy", "shop", "--env", "production"]).status.success());
     let canceled = site.ended_rollout("shop", 0);
     let why = swell(&site, &format!("why {}", canceled["id"].as_str().unwrap()));
-    assert!(why.contains("would start without data"), "{why}");
+    assert!(
+        why.contains("would start without data") && why.contains("--allow-empty-data"),
+        "{why}"
+    );
 }

@@ -429,6 +429,10 @@ pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
 
 /// Says what was not judged in `rollout`, and why. Returns `None` if nothing was skipped.
 pub fn not_judged(rollout: &Rollout) -> Option<String> {
+    if rollout.pipeline.is_accessory() {
+        return None;
+    }
+
     let release = &rollout.release;
     let mut parts = Vec::new();
     parts.extend(

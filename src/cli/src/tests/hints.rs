@@ -18,7 +18,7 @@ const PLACES: &[&str] =
 
 /// Names that examples use.
 const EXAMPLES: &[&str] =
-    &["production", "staging", "shop", "hello", "payments", "default", "owner"];
+    &["production", "staging", "shop", "shop+db", "db", "hello", "payments", "default", "owner"];
 
 /// Internal commands that only the program itself runs. They are not in the command tree.
 const INTERNAL: &[&str] = &["shim", "peer-port"];

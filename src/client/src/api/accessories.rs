@@ -6,10 +6,12 @@ use swell_api::{
     rollout::RolloutView,
 };
 
+/// Lists the accessories of a pipeline in all environments.
 pub fn list_accessories(name: &str) -> Request<AccessoriesView> {
     Request::get("/v1/pipelines/{name}/accessories", &[name])
 }
 
+/// Starts the rollout of an accessory's definition.
 pub fn create_accessory_rollout(body: &CreateAccessoryRollout) -> Request<RolloutView> {
     Request::post("/v1/accessory-rollouts", &[]).json(body)
 }

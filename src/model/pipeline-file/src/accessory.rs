@@ -9,33 +9,7 @@ use swell_values::{
     units::{Amount, BasisPoints, Millis},
 };
 
-use crate::{
-    Deploy, PipelineFile, Probe, Service, ServiceNetwork, Start, Strategy, Task, read::Value,
-};
-
-/// Reads an accessory. The keys that it cannot have are checked later.
-pub(super) fn read(value: Value<'_>) -> Option<Service> {
-    let section = value.section()?;
-    let has_start = section.get("start").is_some();
-    let stop = section.get("stop").filter(Value::is_table).and_then(|stop| stop.section());
-    let has_drain = stop.is_some_and(|stop| stop.get("drain").is_some());
-    let mut service = Service::read(value, Some(ServiceNetwork::Private))?;
-
-    if service.is_private() {
-        service.network = ServiceNetwork::Private;
-    }
-    if !has_start {
-        service.start = Start::InPlace;
-    }
-    if !has_drain {
-        service.stop.drain = Millis(0);
-    }
-    // A migration waits for this probe, and a process runs long before it accepts connections.
-    if matches!(service.health.probe(), Probe::Alive) {
-        service.health.port = service.ports.keys().next().cloned();
-    }
-    Some(service)
-}
+use crate::{Deploy, PipelineFile, Strategy, Task};
 
 impl PipelineFile {
     /// The file by which the accessory `name` is deployed to `environment`. It has the accessory
@@ -109,6 +83,7 @@ fn written_key(field: &str) -> &str {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::{Probe, Service, Start};
 
     const FILE: &str = r#"
         [service.web]

@@ -12,7 +12,7 @@ use swell_values::{
 
 use crate::{
     Build, Cache, Deploy, EnvironmentSettings, Gate, Package, PathFilter, Service, ServiceNetwork,
-    Start, Task, Test, Variable, accessory,
+    Start, Task, Test, Variable,
     build::PATHS_MAX,
     paths::{read_dependencies, read_globs},
     read::{Marks, Section, Value},
@@ -88,7 +88,7 @@ impl PipelineFile {
 
         // Only a private network has the names of accessories.
         let accessory: BTreeMap<ServiceName, Service> =
-            read_all(root, "accessory", ACCESSORIES_MAX, accessory::read);
+            read_all(root, "accessory", ACCESSORIES_MAX, Service::read_accessory);
         let network = (!accessory.is_empty()).then_some(ServiceNetwork::Private);
 
         let file = Self {

@@ -218,6 +218,30 @@ impl Service {
         self.fixed_ports().next().is_some()
     }
 
+    /// Reads an accessory. The keys that it cannot have are checked later.
+    pub(super) fn read_accessory(value: Value<'_>) -> Option<Self> {
+        let section = value.section()?;
+        let has_start = section.get("start").is_some();
+        let stop = section.get("stop").filter(Value::is_table).and_then(|stop| stop.section());
+        let has_drain = stop.is_some_and(|stop| stop.get("drain").is_some());
+        let mut service = Self::read(value, Some(ServiceNetwork::Private))?;
+
+        if service.is_private() {
+            service.network = ServiceNetwork::Private;
+        }
+        if !has_start {
+            service.start = Start::InPlace;
+        }
+        if !has_drain {
+            service.stop.drain = Millis(0);
+        }
+        // A migration waits for this probe, and a process runs long before it accepts connections.
+        if matches!(service.health.probe(), Probe::Alive) {
+            service.health.port = service.ports.keys().next().cloned();
+        }
+        Some(service)
+    }
+
     /// Reads a service. `network` replaces the usual default of that key.
     pub(super) fn read(value: Value<'_>, network: Option<ServiceNetwork>) -> Option<Self> {
         let section = value.section()?;

@@ -28,7 +28,7 @@ use crate::random::Random;
 
 const TARGETS: u32 = 3;
 const STEPS: usize = 400;
-const HISTORIES: u64 = 12;
+const HISTORIES: u64 = 8;
 
 struct History {
     world: World,

@@ -12,6 +12,7 @@ use super::{
     Difference,
     difference::{differences, running},
 };
+use crate::placement::Reported;
 
 const RELEASES_LISTED_MAX: usize = 5;
 
@@ -44,9 +45,13 @@ impl Comparison {
         let pipeline: Option<Pipeline> = tables.get(&key(deployment.pipeline.owner().as_str()))?;
 
         let mut newest = Vec::new();
-        for (release, targets) in
+        for (release, mut targets) in
             running(tables, deployment)?.into_iter().rev().take(RELEASES_LISTED_MAX)
         {
+            if let Some(name) = deployment.pipeline.accessory() {
+                // The other targets have its release, and run nothing of it.
+                targets = Reported::of(tables, &deployment.id(), &targets)?.service(&name).targets;
+            }
             newest.push((release, TargetSample::of(tables, &targets)?));
         }
 

@@ -145,7 +145,11 @@ impl AssignedInstances {
         deployment: &Deployment,
         keepers: &RoaringBitmap,
     ) -> Result<(), TablesError> {
-        self.targets |= existing_of(tables, keepers)?;
+        let existing = existing_of(tables, keepers)?;
+        if !deployment.pipeline.is_accessory() {
+            self.targets |= &existing;
+        }
+
         for (name, reported) in Reported::of(tables, &deployment.id(), keepers)?.0 {
             if reported.present.is_empty() {
                 continue;
@@ -153,6 +157,7 @@ impl AssignedInstances {
             let service = self.services.entry(name).or_default();
             service.placed = service.placed.union(&reported.present);
             service.running = service.running.union(&reported.present);
+            self.targets |= &reported.targets & &existing;
             service.has_data |= !reported.with_data.is_empty();
         }
         Ok(())
