@@ -20,7 +20,7 @@ pub enum SignInRejection {
     NoAllowedGroup,
     #[error("you are signed in with a token, and not through the identity provider")]
     NotSignIn,
-    #[error("signing in is suspended, because the cluster was restored")]
+    #[error("sign-ins are suspended, because the cluster was restored")]
     Suspended,
 }
 
