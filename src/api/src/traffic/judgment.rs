@@ -444,7 +444,8 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
         |record: &&VerdictRecord| (record.gate, record.verdict) == (Gate::Analysis, Verdict::Pass);
     let bakes: Vec<&Evidence> =
         rollout.verdicts.iter().filter(is_passed).map(|record| &record.evidence).collect();
-    let of_bakes = |count: usize| match bakes.len() {
+    let analyzed = rollout.verdicts.iter().filter(|record| record.gate == Gate::Analysis).count();
+    let of_bakes = |count: usize| match analyzed {
         1 => "its bake".to_owned(),
         all => format!("{count} of {all} bakes"),
     };

@@ -47,7 +47,6 @@ pub struct ProxySettings {
     pub callers: BTreeSet<Caller>,
     /// Whether gateways hide the service from the public, whatever domain leads to it. Default:
     /// true if the service has `callers`, otherwise false.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
 }
 

@@ -111,4 +111,9 @@ fn rollout_says_what_was_not_judged() {
             && said.contains("the bake of wave 1, because a person promoted"),
         "{said}"
     );
+
+    let worse = Evidence::Traffic(Box::new(found(Finding::Worse(Symptom::Errors))));
+    world.ok(world.rollout(id).verdict_of(Gate::Analysis, Verdict::Fail, worse));
+    let said = not_judged(&world.rollout(id)).unwrap();
+    assert!(said.contains("not judged in 1 of 2 bakes"), "{said}");
 }
