@@ -85,7 +85,6 @@ async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve
     require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    let sick = target.data_dir.join("current/shop~test/sick");
     let service = web(1, "", &free_ports());
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
@@ -95,6 +94,8 @@ async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve
     target.stop();
 
     let told = server.history("shop").len();
+    let (_, pid) = target.running("shop").pop_first().unwrap();
+    let sick = format!("/proc/{pid}/cwd/sick");
     fs::write(&sick, "").unwrap();
     target.start();
     server.until_progress("shop", Progress::Unhealthy).await;

@@ -167,8 +167,12 @@ fn restart_fails_no_request(dev: &Dev) {
 }
 
 fn crashes_are_counted_and_stop_a_restart(dev: &Dev) {
-    let crash = dev.data().join("agents/web-1/current/shop~production/crash");
-    fs::write(&crash, "").unwrap();
+    // Only instances that start later are sure to see a change of the release.
+    let release = dev.data().join("agents/web-1/current/shop~production").canonicalize().unwrap();
+    fs::write(release.join("crash"), "").unwrap();
+    for pid in dev.processes(&[&release.to_string_lossy(), "worker"]) {
+        fs::write(format!("/proc/{pid}/cwd/crash"), "").ok();
+    }
     dev.wait_until("it was restarted", |dev| health(dev)["restarts"] != 0);
     assert_says(
         &dev.ok(&["events", "--subject", "target/web-1"]),

@@ -140,6 +140,33 @@ mod full {
         assert!(run("touch /data/new && echo $(id -un) $(cat /data/note)").contains("redis kept"));
     }
 
+    #[test]
+    fn health_check_and_stop_signal_of_an_image_apply_and_other_fields_are_named() {
+        require_root();
+        let layout = test_images::layout("redis");
+        let dev = Dev::start(1);
+        let shop = Shop::create(&dev);
+        let config = serde_json::json!({
+            "Cmd": ["sh", "-c", "trap \"echo asked; exit\" USR1; sleep 9999 & wait"],
+            "Healthcheck": { "Test": ["CMD-SHELL", "echo probed > /proc/1/fd/1"], "Retries": 9 },
+            "StopSignal": "SIGUSR1",
+        });
+        fs::write(dev.folder.path().join("configure.py"), include_str!("configure.py")).unwrap();
+        shop.sh(&format!("cp -rL {layout} next; python3 configure.py next '{config}'"));
+        let said = text(&dev.swell(&["image", "import", "next", "--name", "app"]).stderr);
+        assert!(said.contains("configuration of app: Healthcheck.Retries\n"), "{said}");
+
+        let rollout = shop.deploy(
+            "[service.app]\nimage = 'app'\nnetwork = 'host'\nhealth.min_healthy = '0s'
+            [deploy.production]\nbake = '0s'",
+        );
+        assert_eq!(rollout["state"], "deployed", "{}", shop.why(&rollout));
+        dev.ok(&["restart", "shop"]);
+        for word in ["probed", "asked"] {
+            dev.wait_until(word, |dev| dev.ok(&["logs", "shop"]).contains(word));
+        }
+    }
+
     /// Does to this thread and its children what `RestrictNamespaces` does without `pid`.
     fn forbid_process_namespaces() {
         let step =
