@@ -352,6 +352,12 @@ async fn stop_instances(options: &Options) {
             tracing::warn!(shim = %shim.display(), %error, "failed to clean up after an instance");
         }
     }
+
+    for agent in std::fs::read_dir(options.data.join("agents")).into_iter().flatten().flatten() {
+        if let Err(error) = swell_agent::remove_private_networks(&agent.path()) {
+            tracing::warn!(%error, "failed to remove private networks");
+        }
+    }
 }
 
 /// Every directory below `data` in which a shim was started.

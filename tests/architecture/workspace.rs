@@ -215,7 +215,9 @@ fn is_read(path: &Path) -> bool {
 /// `pending-snap` file for its author.
 fn is_data(path: &Path) -> bool {
     path.extension().is_some_and(|extension| {
-        ["toml", "json", "html", "txt", "pending-snap"].iter().any(|known| extension == *known)
+        ["toml", "json", "html", "txt", "nft", "pending-snap"]
+            .iter()
+            .any(|known| extension == *known)
     })
 }
 

@@ -149,7 +149,7 @@ fn two_nginx_images_on_port_80_get_a_canary_and_a_rollback_without_a_failed_requ
             &site,
             pipeline,
             2,
-            &file("new", "traffic = ['50%']\nbake = '1h'\nsticky = 'none'"),
+            &file("new", "waves = ['100%']\ntraffic = ['50%']\nbake = '1h'\nsticky = 'none'"),
         );
         users
     });

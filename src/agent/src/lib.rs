@@ -77,5 +77,5 @@ pub use self::{
     },
     decide::UNHEALTHY_AFTER_FAILURES,
     host::Agent,
-    network::check_private_networks,
+    network::{check_private_networks, remove_private_networks},
 };

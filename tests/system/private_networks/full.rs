@@ -101,7 +101,10 @@ fn agents_on_loopback_share_a_machine_and_clean_up_when_they_stop() {
     network::enter();
     let mut dev = Dev::start(2);
     test_images::import(&dev, "redis");
-    start_deploy(&dev, "shop", 1, &(scout("") + REDIS));
+    dev.ok(&["env", "create", "production"]);
+    // A service has a name only if something else could call it.
+    let task = "\n[task.caller]\ncommand = ['true']";
+    start_deploy(&dev, "shop", 1, &(scout("") + REDIS + task));
     wait_served(&dev, "shop");
 
     for place in ["cache:6379", "flags", "web:80"].repeat(10) {
@@ -109,5 +112,6 @@ fn agents_on_loopback_share_a_machine_and_clean_up_when_they_stop() {
     }
 
     dev.stop();
-    assert_eq!(text(&Command::new("sh").args(["-c", TRACES]).output().unwrap().stdout), "");
+    let traces = || Command::new("sh").args(["-c", TRACES]).output().unwrap().stdout;
+    dev.wait_until("no link and no rule is left", |_| traces().is_empty());
 }

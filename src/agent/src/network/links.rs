@@ -103,7 +103,7 @@ impl Namespace {
             // This fails in a container that has fewer groups, and only `ping` needs it.
             fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647").ok();
             disable_ipv6("default")?;
-            tools::nft(include_str!("instance.nft"))?;
+            tools::nft(include_str!("in_namespace.nft"))?;
             File::open("/proc/thread-self/ns/net").map(Self)
         })
     }

@@ -20,5 +20,5 @@ mod record;
 mod rules;
 mod tools;
 
-pub use self::firewall::check_private_networks;
 pub(crate) use self::networks::{Networks, Starting};
+pub use self::{firewall::check_private_networks, reconciler::remove_private_networks};

@@ -13,9 +13,9 @@ use tokio::{net::TcpStream, sync::watch, task::JoinSet, time::timeout};
 
 use super::{
     links::Namespace,
-    reconciler::Reconciler,
+    reconciler::{FOLDER, Reconciler},
     record::{self, Network},
-    rules::Settings,
+    rules::{Settings, table_name},
     tools,
 };
 use crate::{
@@ -50,14 +50,14 @@ impl Networks {
     /// Loads the networks that the previous agent left. Blocking.
     pub fn open(host: &HostInfo, book: watch::Receiver<Arc<AddressBook>>) -> Self {
         let settings = Settings {
-            table: format!("swell-{}", host.tag),
+            table: table_name(&host.tag),
             // `ip` accepts 31 bits, and people choose small numbers.
             group: (record::hash(&host.tag) >> 2) | (1 << 30),
             address: host.info.address,
             flag_port: host.flags.port,
             policy: host.confinement.policy.clone(),
         };
-        let folder = host.confinement.layout.data_dir.join("networks");
+        let folder = host.confinement.layout.data_dir.join(FOLDER);
         let reconciler = Arc::new(Mutex::new(Reconciler::load(folder, settings)));
         Self { reconciler, book, address: host.info.address }
     }

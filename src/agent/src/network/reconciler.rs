@@ -18,7 +18,10 @@ use super::{
     rules::{self, Rules, Settings},
     tools,
 };
-use crate::{config::addresses::AddressRange, state::data_folder::MAGIC};
+use crate::{
+    config::addresses::AddressRange,
+    state::data_folder::{DataFolder, MAGIC},
+};
 use swell_sandbox::{
     runtime::{self, ShimStatus},
     shim::PrivateNetwork,
@@ -27,6 +30,8 @@ use swell_system::checksummed_file;
 use swell_values::ids::DeploymentId;
 use swell_wire::names::{AddressBook, DeploymentNames};
 
+/// The name of the networks' directory in the agent's data directory.
+pub(super) const FOLDER: &str = "networks";
 const RECORD_FILE: &str = "record";
 const RESOLVERS_FILE: &str = "resolv.conf";
 /// Number of addresses that are tried, in case other agents take them at the same moment.
@@ -64,11 +69,7 @@ pub(super) struct Added {
 impl Reconciler {
     /// Loads the record that the previous agent left in `folder`.
     pub fn load(folder: PathBuf, settings: Settings) -> Self {
-        let loaded = checksummed_file::load::<Record>(&folder.join(RECORD_FILE), MAGIC);
-        if let Err(error) = &loaded {
-            tracing::error!(%error, "failed to load private networks, instances need a restart");
-        }
-        let record = loaded.ok().flatten().unwrap_or_default();
+        let record = load_record(&folder);
         Self {
             saved: record.clone(),
             record,
@@ -168,18 +169,11 @@ impl Reconciler {
     }
 
     fn remove_all(&mut self) -> io::Result<()> {
-        if !links::forwards("all") {
-            for link in &self.record.forwarding {
-                links::set_forwarding(link, false)?;
-            }
-        }
+        self.applied = None;
+        undo(&self.record, &self.settings.table, &self.folder)?;
         self.record = Record::default();
         self.saved = Record::default();
-        self.applied = None;
-
-        let table = &self.settings.table;
-        tools::nft(&format!("add table ip {table}\ndelete table ip {table}\n"))?;
-        fs::remove_dir_all(&self.folder)
+        Ok(())
     }
 
     fn apply(&mut self, book: &AddressBook, links: &[Link]) -> io::Result<()> {
@@ -279,6 +273,37 @@ impl Reconciler {
     fn hosts_path(&self, address: Ipv4Addr) -> PathBuf {
         self.folder.join(format!("hosts-{address}"))
     }
+}
+
+/// Removes the rules that a stopped agent left in `data_dir`, once its instances have ended.
+///
+/// # Errors
+/// When the agent is running, or the kernel refuses.
+pub fn remove_private_networks(data_dir: &Path) -> io::Result<()> {
+    let folder = data_dir.join(FOLDER);
+    if !folder.exists() {
+        return Ok(());
+    }
+    let locked = DataFolder::open(data_dir).map_err(io::Error::other)?;
+    undo(&load_record(&folder), &rules::table_name(&locked.tag()), &folder)
+}
+
+fn undo(record: &Record, table: &str, folder: &Path) -> io::Result<()> {
+    if !links::forwards("all") {
+        for link in &record.forwarding {
+            links::set_forwarding(link, false)?;
+        }
+    }
+    tools::nft(&format!("add table ip {table}\ndelete table ip {table}\n"))?;
+    fs::remove_dir_all(folder)
+}
+
+fn load_record(folder: &Path) -> Record {
+    let loaded = checksummed_file::load::<Record>(&folder.join(RECORD_FILE), MAGIC);
+    if let Err(error) = &loaded {
+        tracing::error!(%error, "failed to load private networks, instances need a restart");
+    }
+    loaded.ok().flatten().unwrap_or_default()
 }
 
 fn has_version(table: &str, version: &str) -> bool {

@@ -1,4 +1,4 @@
-//! The text of an agent's nftables table: `target.nft`, and the rules for the present instances.
+//! The text of an agent's nftables table: `on_target.nft`, and the rules for the present instances.
 //! No text from a server or a pipeline enters it, only numbers and addresses. Pure.
 
 use std::{
@@ -58,7 +58,7 @@ impl Rules<'_> {
             format!("define named = {}", span(AddressRange::NAMES)),
             format!("add table ip {table}"),
             format!("flush table ip {table}"),
-            format!("table ip {table} {{\n{}}}", include_str!("target.nft")),
+            format!("table ip {table} {{\n{}}}", include_str!("on_target.nft")),
         ];
 
         let rules = [self.of_target(), self.of_ports(), self.of_exceptions(), self.of_names()];
@@ -177,6 +177,11 @@ impl Rules<'_> {
         let own = self.record.networks.iter().filter(|network| network.deployment == *deployment);
         format!("ip saddr {}", set_of(own.map(|network| network.address.into())))
     }
+}
+
+/// The name of the table of the agent with `tag`.
+pub(super) fn table_name(tag: &str) -> String {
+    format!("swell-{tag}")
 }
 
 /// A script that replaces the addresses of the cluster's targets.

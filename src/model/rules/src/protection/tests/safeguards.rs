@@ -45,8 +45,7 @@ fn named_uploader_vouches_for_a_branch_but_not_for_later_settings() {
 
 #[test]
 fn environment_can_require_private_networks() {
-    let (mut world, mut file) =
-        world(Protection { private_networks: true, ..Protection::default() });
+    let (mut world, mut file) = world(Protection { private_networks: true, ..approval() });
     let on_host = world.release(1, &file);
     assert_eq!(world.refused(create(&on_host, Purpose::Deploy, true)), "host_network");
 
