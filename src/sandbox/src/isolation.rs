@@ -133,7 +133,9 @@ pub fn process_namespaces() -> Check {
 fn writable_layers() -> Check {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let version: Vec<u32> = release.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
-    let tried = if version[..] < [5, 19][..] {
+    let tried = if !geteuid().is_root() {
+        Err("without root, instances write to the unpacked release itself".to_owned())
+    } else if version[..] < [5, 19][..] {
         Err(format!("on Linux {}, releases are read-only, and images do not run", release.trim()))
     } else {
         crate::volume::probe().map_err(|why| format!("instances write to memory, because {why}"))
