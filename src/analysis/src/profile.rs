@@ -24,6 +24,10 @@ const HANG_FACTOR: u64 = 4;
 const LEARNING_SECONDS: u64 = 15;
 const LATENCIES_MIN: u32 = 5;
 
+/// A rise of a route's usual time takes effect after one or two of these periods. Otherwise the
+/// limit would run ahead of a growing queue, and nothing in it would ever hang.
+const LAG_SECONDS: u64 = 60;
+
 /// After each this many latencies of a route, the earlier ones lose half of their weight.
 const HALF_LIFE: u32 = 1000;
 
@@ -60,6 +64,9 @@ struct Usual {
     first: u64,
     last: u64,
     last_witness: Option<Source>,
+    /// The 99th percentile at the start of the previous period, and of the current one.
+    earlier_us: [Option<u64>; 2],
+    period_began: Option<u64>,
 }
 
 impl Usual {
@@ -80,6 +87,16 @@ impl Usual {
             self.latencies.halve();
         }
         self.latencies.record(bucket_of(latency_us), 1);
+
+        let is_due = self.period_began.is_none_or(|began| second.abs_diff(began) >= LAG_SECONDS);
+        if is_due && !self.is_learning(second) {
+            self.period_began = Some(second);
+            self.earlier_us = [self.earlier_us[1], Some(self.p99_us())];
+        }
+    }
+
+    fn p99_us(&self) -> u64 {
+        self.latencies.quantile(0.99).unwrap_or_default() as u64
     }
 
     fn is_learning(&self, second: u64) -> bool {
@@ -87,7 +104,7 @@ impl Usual {
     }
 
     fn is_exceeded_by(&self, waited_us: u64) -> bool {
-        let usual_us = self.latencies.quantile(0.99).unwrap_or_default() as u64;
+        let usual_us = self.earlier_us.into_iter().flatten().fold(self.p99_us(), u64::min);
         waited_us >= (usual_us * HANG_FACTOR).max(HANG_US_MIN)
     }
 }

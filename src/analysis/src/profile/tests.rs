@@ -299,3 +299,18 @@ fn stranger_cannot_make_long_polls_look_like_hangs() {
     }
     assert!(!gateway.profile.is_hung(&quick.shape, 25 * SECOND_US, gateway.now_ms / 1000));
 }
+
+#[test]
+fn growing_queue_hangs_before_its_waits_become_usual() {
+    let mut profile = Profile::default();
+    let page = request("GET", "/", 200);
+    let mut hangs_after = |seconds: std::ops::Range<u64>| {
+        for second in seconds.clone() {
+            let waited_us = second.saturating_sub(30).min(10) * SECOND_US;
+            profile.learn(&Observation { latency_us: Some(waited_us), ..page }, second);
+        }
+        profile.is_hung(&page.shape, 10 * SECOND_US, seconds.end)
+    };
+    assert!(hangs_after(0..90));
+    assert!(!hangs_after(90..180));
+}
