@@ -156,7 +156,7 @@ fn django_comes_up_from_one_push_and_no_deploy_restarts_its_databases() {
     swell(&site, "undeploy shop --env production --yes");
     assert_eq!(first_accessory(&site)["state"], "unused");
     assert_eq!(lives(&site), after);
-    swell(&site, "restart shop+db");
+    assert!(swell(&site, "restart shop+db").contains("1 of 1"));
     assert_eq!(query(&site, "select count(*) from orders"), "5");
 }
 

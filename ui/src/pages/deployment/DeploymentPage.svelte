@@ -168,7 +168,7 @@
         </Card>
       {/if}
       <div class="tiles">
-        <Instances {pipeline} {environment} stable={deployment.stable} />
+        {#if !isAccessory}<Instances {pipeline} {environment} stable={deployment.stable} />{/if}
         <div class="stack">
           {#if split}
             <Card

@@ -20,6 +20,7 @@ use super::traffic;
 use crate::{
     assignment::assigned_sets,
     context::{Context, invalid},
+    placement::AssignedInstances,
     rollout::{
         healing,
         restart_answers::batch_answers,
@@ -65,7 +66,11 @@ pub(crate) fn request<T: Tables>(
         .into());
     }
 
-    let running = assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
+    let running = if pipeline.is_accessory() {
+        AssignedInstances::of(context.tables, &deployment)?.targets
+    } else {
+        assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets)
+    };
     let waiting = match target {
         Some(target) => running & RoaringBitmap::from([context.target(target)?.index]),
         None => &running - cordoned_of(context.tables, &running)?,
