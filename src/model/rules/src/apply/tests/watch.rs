@@ -11,7 +11,7 @@ use swell_records::{
     placement::PlacementAction,
     restore::RestoreAction,
     rollout::{
-        PauseReason, Purpose, RolloutAction, RolloutState,
+        Healing, PauseReason, Purpose, RolloutAction, RolloutState,
         watch::{Obstacle, WatchOutcome, WatchStep},
     },
 };
@@ -203,6 +203,10 @@ fn release_whose_probes_time_out_gets_a_minute_to_work_off_its_queue() {
     let step = |seconds| step_within(&world.tables, &world.deployment(), &[Fault::None], seconds);
     assert_eq!(step(50), None);
     assert!(matches!(step(80), Some(RolloutAction::Watch { step: WatchStep::RollBack(_), .. })));
+
+    let mut restarted = world.deployment();
+    restarted.healing = Some(Healing { at: world.now, round: 1, targets: [info(0).name].into() });
+    assert!(step_under(&world.tables, &restarted, Fault::None).is_some(), "it hangs again");
 }
 
 #[test]

@@ -33,10 +33,11 @@ use crate::{
 const RECHECK_AGAIN_AFTER: Millis = Millis::from_secs(70);
 /// A release that stays down for this long without any load is not merely overloaded.
 const DOWN_MAX: Millis = Millis::from_secs(15);
-/// The same if its probes time out, since they may wait in a queue. Users lose nothing meanwhile.
+/// The same if its probes time out, since they may wait in a queue. Users lose nothing meanwhile,
+/// and healing usually empties the queue by a restart.
 const TIMING_OUT_MAX: Millis = Millis::from_secs(60);
-/// How far back the figures of a [`WatchReading`] reach.
-const READING_SPAN: Millis = Millis::from_secs(60);
+/// A fault this soon after the switch began with it. A [`WatchReading`] reaches back as far.
+const JUST_SWITCHED: Millis = Millis::from_secs(60);
 /// The time that the old release may take to restart while a recheck is held.
 const COLD_MAX: Millis = Millis::from_secs(60);
 /// How long before its end the warm time is extended.
@@ -180,7 +181,7 @@ impl<T: ReadTables> Scene<'_, T> {
     /// an overloaded release still answers its first requests.
     fn has_never_worked(&self) -> bool {
         let is_all_read =
-            self.watch.switched_at.is_some_and(|at| self.now.since(at) < READING_SPAN);
+            self.watch.switched_at.is_some_and(|at| self.now.since(at) < JUST_SWITCHED);
         !self.rollout.state.is_end() && is_all_read && self.reading.new.share() > 0.9
     }
 
@@ -197,8 +198,8 @@ impl<T: ReadTables> Scene<'_, T> {
 
         if down_for >= DOWN_MAX && self.obstacle()?.is_none() {
             let failure = self.first_failure(&down)?;
-            let may_have_queue =
-                failure.as_ref().is_some_and(TargetFailure::is_timeout) && !self.has_never_worked();
+            let may_have_queue = failure.as_ref().is_some_and(TargetFailure::is_timeout)
+                && !self.hangs_by_itself(down_for);
             if !may_have_queue || down_for >= TIMING_OUT_MAX {
                 return Ok(Some(WatchStep::RollBack(Evidence::NoneHealthy {
                     failed: TargetSample::of(self.tables, &down)?,
@@ -209,6 +210,17 @@ impl<T: ReadTables> Scene<'_, T> {
         let ends_soon =
             self.split.warm_until().is_some_and(|at| at.since(self.now) < EXTEND_BEFORE);
         Ok((is_replaced && ends_soon).then_some(WatchStep::KeepWarm))
+    }
+
+    /// Whether the release went down right after a blue-green switch, or again after a restart.
+    fn hangs_by_itself(&self, down_for: Millis) -> bool {
+        let Some(switched_at) = self.watch.switched_at else { return false };
+        let down_at = Timestamp(self.now.0.saturating_sub(down_for.0));
+        let is_at_switch =
+            !self.rollout.state.is_end() && down_at.since(switched_at) < JUST_SWITCHED;
+
+        let healed_at = self.deployment.healing.as_ref().map(|healing| healing.at);
+        is_at_switch || healed_at.is_some_and(|at| (switched_at..down_at).contains(&at))
     }
 
     /// The targets of a service that the new release serves nowhere. While a rollout is paused by

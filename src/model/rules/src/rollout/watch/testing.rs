@@ -86,7 +86,8 @@ pub fn step_within<T: ReadTables>(
     (1..=seconds / 10).find_map(|look| {
         reading.new = FailureRate { requests: new.requests * look, errors: new.errors * look };
         reading.monotonic = Millis::from_secs(10 * look);
-        let now = deployment.watch.as_ref()?.concluded_at.unwrap_or(Timestamp(0));
+        let healed_at = deployment.healing.as_ref().map(|healing| healing.at);
+        let now = deployment.watch.as_ref()?.concluded_at.max(healed_at).unwrap_or(Timestamp(0));
         let later = now.plus(Millis::from_secs(70));
         next_watch_step(tables, deployment, &rollout, &reading, &mut timers, later).unwrap()
     })
