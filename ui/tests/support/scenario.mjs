@@ -132,5 +132,5 @@ async function addSecrets(cluster) {
     "--why",
     "Billing no longer charges cards",
   );
-  await set("npm_token", "--pipeline", "storefront", "--pipeline", "search", "--builds");
+  await set("npm_token", "--shared", "--pipeline", "storefront", "--pipeline", "search", "--builds");
 }
