@@ -155,7 +155,7 @@ mod full {
         let all_calls_work = || (0..20).all(|_| call(&site, API) == "api");
         site.servers.kill(1);
         site.servers.kill("second");
-        site.wait_until("calls avoid the lost gateway", |_| all_calls_work());
+        assert!(all_calls_work(), "no call fails with the gateway");
         site.servers.stop("gateway");
         site.servers.restart("gateway");
         site.reboot("web-1");

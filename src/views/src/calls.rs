@@ -29,7 +29,8 @@ pub(crate) fn calls_view<T: ReadTables>(
     let mut problems = caller_problems(tables, &deployment, &exposure)?;
     match gateways.as_deref() {
         None => problems.push(format!(
-            "all {INTERNAL_PORTS} internal ports are taken; undeploy a service, and deploy again"
+            "all {INTERNAL_PORTS} internal ports are taken; undeploy a service, remove lost \
+             targets, and deploy again"
         )),
         Some([]) => problems.push(format!(
             "no gateway carries its calls; start one for {} without `no_internal`",

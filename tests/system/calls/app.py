@@ -10,7 +10,7 @@ NAME = os.environ["NAME"]
 
 def call(address, host=None):
     try:
-        connection = HTTPConnection(address, timeout=3)
+        connection = HTTPConnection(address, timeout=9)
         connection.request("GET", "/", headers={"Host": host or address})
         return connection.getresponse().read().decode()
     except OSError:

@@ -110,6 +110,7 @@ impl Rules<'_> {
         {
             let ports = format!("{}-{}", ports.first, ports.last);
             rules.push(format!("exceptions ip daddr {gateway} tcp dport {ports} goto refuse"));
+            rules.push(format!("gateways ip saddr {gateway} tcp sport {ports} drop"));
         }
         for gateway in self.book.names.gateways.iter().filter(|gateway| gateway.is_ipv4()) {
             let port = gateway.port();

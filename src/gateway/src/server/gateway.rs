@@ -159,7 +159,11 @@ impl Gateway {
     pub async fn run(mut self, shutdown: CancellationToken) {
         let identity = self.identity();
         let tunnels = Tunnels::default();
-        let accepting = self.start_accepting(&tunnels, &shutdown);
+        let proxies = self.start_proxies(&tunnels);
+        let accepting = self.start_accepting(&proxies, &shutdown);
+        // Requests in flight may still make calls, so the internal ports close last.
+        let drained = CancellationToken::new();
+        let calls = self.start_internal(proxies, &drained);
 
         let stopping = Arc::new(AtomicBool::new(false));
         let until_end = CancellationToken::new();
@@ -200,6 +204,8 @@ impl Gateway {
         stopping.store(true, Relaxed);
         let drain_deadline = Instant::now() + self.config.limits.drain_timeout.as_duration();
         accepting.join_all().await;
+        drained.cancel();
+        calls.join_all().await;
         tunnels.close(drain_deadline).await;
         self.workers.stop().await;
         until_end.cancel();
@@ -238,32 +244,50 @@ impl Gateway {
     }
 
     /// Moves each listener into a task that accepts its connections until `shutdown`.
-    fn start_accepting(&mut self, tunnels: &Tunnels, shutdown: &CancellationToken) -> JoinSet<()> {
-        let proxies: Vec<_> = self
-            .workers
-            .runtimes()
-            .iter()
-            .map(|runtime| (runtime.clone(), self.start_proxy(runtime, tunnels)))
-            .collect();
+    fn start_accepting(
+        &mut self,
+        proxies: &[(Handle, Arc<Proxy>)],
+        shutdown: &CancellationToken,
+    ) -> JoinSet<()> {
         let open_max = self.config.limits.connections_max + CLOSING_MAX * self.listeners.len();
         let permits = Arc::new(Semaphore::new(open_max));
         let drain_timeout = self.config.limits.drain_timeout.as_duration();
 
         let mut accepting = JoinSet::new();
         for Bound { listener, entrance, .. } in self.listeners.drain(..) {
-            let fronts = Front::for_each_thread(&proxies, &entrance);
+            let fronts = Front::for_each_thread(proxies, &entrance);
             let permits = Arc::clone(&permits);
             accepting.spawn(accept(listener, fronts, permits, drain_timeout, shutdown.clone()));
         }
-
-        if let Some(first) = self.config.internal {
-            // Each listener holds a permit while it waits for a connection.
-            let permits = Arc::new(Semaphore::new(open_max + usize::from(INTERNAL_PORTS)));
-            let table = self.table.clone();
-            let internal = InternalListeners { first, table, proxies, permits, drain_timeout };
-            accepting.spawn(internal.run(shutdown.clone()));
-        }
         accepting
+    }
+
+    /// Serves the internal range until `stop`.
+    fn start_internal(
+        &self,
+        proxies: Vec<(Handle, Arc<Proxy>)>,
+        stop: &CancellationToken,
+    ) -> JoinSet<()> {
+        let mut serving = JoinSet::new();
+        let Some(first) = self.config.internal else { return serving };
+
+        // Each listener holds a permit while it waits for a connection.
+        let open_max =
+            self.config.limits.connections_max + CLOSING_MAX + usize::from(INTERNAL_PORTS);
+        let internal = InternalListeners {
+            first,
+            table: self.table.clone(),
+            proxies,
+            permits: Arc::new(Semaphore::new(open_max)),
+            drain_timeout: self.config.limits.drain_timeout.as_duration(),
+        };
+        serving.spawn(internal.run(stop.clone()));
+        serving
+    }
+
+    fn start_proxies(&self, tunnels: &Tunnels) -> Vec<(Handle, Arc<Proxy>)> {
+        let runtimes = self.workers.runtimes().iter();
+        runtimes.map(|runtime| (runtime.clone(), self.start_proxy(runtime, tunnels))).collect()
     }
 
     /// Creates the proxy for the thread of `runtime`.

@@ -8,6 +8,7 @@ use swell_records::{
     domain::{CallableService, Domain, InternalSites, Maintenance, Sites},
     tables::{Key, ReadTables, Record as _, Scan, Table, TablesError},
 };
+use swell_rules::names::is_retired;
 use swell_values::service::ServedServices;
 
 use crate::target_addresses::TargetAddresses;
@@ -79,7 +80,7 @@ impl AllSites {
                 sites.maintenance.insert(page.deployment.clone(), page.message.clone());
             }
         }
-        for callable in self.callable.values() {
+        for callable in self.callable.values().filter(|one| !is_retired(one)) {
             sites.internal.services.insert(callable.service.clone(), callable.offset);
         }
 

@@ -1,9 +1,11 @@
-//! Gives each callable service a port on the gateways, for as long as it is deployed.
+//! Gives each callable service a port on the gateways. When the service goes, its port is retired,
+//! because a target that is cut off from the servers still sends calls there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swell_records::{
     domain::{CallableService, Exposure, INTERNAL_PORTS},
+    fleet::{lost, members},
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead},
     tables::{ReadTables, Record as _, Scan, Tables, TablesError, key},
@@ -34,7 +36,7 @@ pub(crate) fn follow<T: Tables>(
             Some(exposure) if exposure != known.exposure => {
                 tables.put(&CallableService { exposure, ..known })?;
             }
-            None if !deployment.is_detached() => tables.delete::<CallableService>(&known.key())?,
+            None if !deployment.is_detached() => retire(tables, known)?,
             _ => {}
         }
     }
@@ -50,12 +52,24 @@ pub(crate) fn follow<T: Tables>(
     Ok(())
 }
 
-/// Frees the ports of a deployment that is deleted.
+/// Retires the ports of a deployment that is deleted.
 pub(crate) fn forget<T: Tables>(tables: &mut T, id: &DeploymentId) -> Result<(), TablesError> {
     for known in CallableService::of(tables, id)? {
-        tables.delete::<CallableService>(&known.key())?;
+        retire(tables, known)?;
     }
     Ok(())
+}
+
+/// Whether the record only keeps its port from other services.
+pub fn is_retired(callable: &CallableService) -> bool {
+    callable.exposure.ports.is_empty()
+}
+
+fn retire<T: Tables>(tables: &mut T, known: CallableService) -> Result<(), TablesError> {
+    if is_retired(&known) {
+        return Ok(());
+    }
+    tables.put(&CallableService { exposure: Exposure::default(), ..known })
 }
 
 /// The services of `deployment` that anything could call.
@@ -101,18 +115,33 @@ pub(super) fn present_releases<T: ReadTables>(
     ids.iter().filter_map(|id| tables.get(&release_key(id)).transpose()).collect()
 }
 
-/// The search begins at a hash of the service. So a freed port is rarely used again soon, and a
-/// restored cluster mostly chooses the ports that agents already know.
-fn free_offset<T: ReadTables>(
-    tables: &T,
+/// The search begins at a hash of the service, so that a restored cluster mostly chooses the ports
+/// that agents already know.
+fn free_offset<T: Tables>(
+    tables: &mut T,
     service: &ServiceKey,
 ) -> Result<Option<u16>, TablesError> {
-    let mut taken = BTreeSet::new();
-    tables.for_each(Scan::all(), |other: CallableService| {
-        taken.insert(other.offset);
-    })?;
+    let all: Vec<CallableService> = tables.scan(&Scan::all(), INTERNAL_PORTS.into())?;
+    let taken: BTreeSet<u16> = all.iter().map(|other| other.offset).collect();
 
     let [high, low, ..] = Digest::of(service.to_string().as_bytes()).0;
     let start = u16::from_be_bytes([high, low]) % INTERNAL_PORTS;
-    Ok((start..INTERNAL_PORTS).chain(0..start).find(|offset| !taken.contains(offset)))
+    match (start..INTERNAL_PORTS).chain(0..start).find(|offset| !taken.contains(offset)) {
+        Some(unused) => Ok(Some(unused)),
+        None => reclaim(tables, &all),
+    }
+}
+
+/// Frees a retired port of an environment that has no lost target.
+fn reclaim<T: Tables>(tables: &mut T, all: &[CallableService]) -> Result<Option<u16>, TablesError> {
+    let lost = lost(tables)?;
+    let mut tried = BTreeSet::new();
+    for retired in all.iter().filter(|one| is_retired(one)) {
+        let environment = &retired.service.environment;
+        if tried.insert(environment) && members(tables, environment)?.is_disjoint(&lost) {
+            tables.delete::<CallableService>(&retired.key())?;
+            return Ok(Some(retired.offset));
+        }
+    }
+    Ok(None)
 }

@@ -14,7 +14,11 @@ use swell_records::domain::CallableService;
 use swell_values::ids::PipelineName;
 use swell_wire::names::{DeploymentNames, Destination};
 
-pub use self::{callable::exposures, gateways::Gateways, participant::Participant};
+pub use self::{
+    callable::{exposures, is_retired},
+    gateways::Gateways,
+    participant::Participant,
+};
 
 /// Why a pipeline that is listed in `callers` gets no name for the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +56,7 @@ pub fn in_environment(
         names.entry(pipeline.clone()).or_default().insert(name, destination.clone());
     };
 
-    for callable in services {
+    for callable in services.iter().filter(|one| !is_retired(one)) {
         let owner = &callable.service.pipeline;
         let Some(callee) = participants.get(owner) else { continue };
         let destination = gateways.destination(callable);

@@ -4,7 +4,7 @@
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
-    domain::{Exposure, Frontend, GatewayFrontend, Hosts},
+    domain::{Exposure, Frontend, GatewayFrontend, Hosts, INTERNAL_PORTS},
     fleet::{EnvironmentAction, RegisteredGateway},
     rollout::Purpose,
 };
@@ -27,7 +27,7 @@ fn participant(team: &str) -> Participant {
 
 fn api(callers: &[&str]) -> CallableService {
     let callers = callers.iter().map(|caller| caller.parse().unwrap()).collect();
-    let exposure = Exposure { callers, ..Exposure::default() };
+    let exposure = Exposure { callers, ports: [80].into(), is_internal: true };
     CallableService { service: name("billing/production/api"), offset: 6, exposure }
 }
 
@@ -84,7 +84,20 @@ fn service_keeps_its_port_and_the_callers_of_its_running_releases_until_it_is_un
         pipeline: name("shop"),
         why: None,
     });
-    assert!(callable(&world).is_empty());
+    assert!(is_retired(&callable(&world)[0]));
+}
+
+#[test]
+fn retired_port_goes_to_another_service_only_when_no_other_is_left() {
+    for (retired, expected) in [(INTERNAL_PORTS - 1, INTERNAL_PORTS - 1), (INTERNAL_PORTS, 0)] {
+        let (mut world, file) = World::with_fleet(1, FILE);
+        for offset in 0..retired {
+            let service = name(&format!("gone/production/web-{offset}"));
+            world.put(&CallableService { service, offset, exposure: Exposure::default() });
+        }
+        world.deployed(1, &file);
+        assert_eq!(callable(&world)[0].offset, expected);
+    }
 }
 
 #[test]
