@@ -95,6 +95,21 @@ fn target_routes_for_nobody_else_and_obstacles_are_named() {
 }
 
 #[test]
+fn instance_cannot_send_from_a_port_of_its_target() {
+    let site = Site::start(1);
+    start_deploy(&site, "shop", 1, &scout(""));
+    wait_served(&site, "shop");
+    let outside = Machine::new(99);
+    let listener = listen(&outside, 900);
+
+    let dial = "import socket; socket.create_connection(('10.77.1.99', 900), 9, ('', 20001))";
+    site.ok(&["run", "shop", "--", "python3", "-c", dial]);
+
+    let (_, source) = listener.accept().unwrap();
+    assert_ne!(source.port(), 20001);
+}
+
+#[test]
 fn agents_on_loopback_share_a_machine_and_clean_up_when_they_stop() {
     require_root();
     test_images::layout("redis");
