@@ -192,6 +192,7 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
         (json!({ "data": ["../blog"] }), "the data directory"),
         (json!({ "ports": { "http": 8080 } }), "the fixed port 8080"),
         (json!({ "limits": { "memory": "16TiB" } }), "of memory: the limit is"),
+        (json!({ "limits": { "disk": "1000GiB" } }), "`policy.disk_max`"),
         (json!({ "limits": { "pids": 100_000 } }), "100000 processes: the limit is 8192"),
     ];
 

@@ -45,6 +45,8 @@ pub struct Policy {
     pub(crate) memory_max: Option<ByteSize>,
     /// Maximum processes and threads of one instance, which also applies if it sets no limit.
     pub(crate) pids_max: u64,
+    /// Maximum size of one instance's writable layer.
+    pub(crate) disk_max: ByteSize,
     /// Whether people may run commands here with `swell run`.
     pub(crate) allow_run: bool,
     /// The addresses of private networks.
@@ -61,6 +63,7 @@ impl Default for Policy {
             ids,
             memory_max: None,
             pids_max: 8192,
+            disk_max: ByteSize(4 << 30),
             allow_run: true,
             private_range: AddressRange::default(),
             grant: BTreeMap::new(),
@@ -251,6 +254,14 @@ impl Policy {
                 format!("{asked} of memory: the limit is {most}"),
                 "lower `limits.memory`",
                 setting,
+            );
+        }
+
+        if let Some(asked) = service.limits.disk.filter(|asked| asked.0 > self.disk_max.0) {
+            return refuse(
+                format!("a layer of {asked}: the limit is {}", self.disk_max),
+                "lower `limits.disk`",
+                "a higher `policy.disk_max`".to_owned(),
             );
         }
 

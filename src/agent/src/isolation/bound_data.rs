@@ -19,6 +19,7 @@ use crate::{
     config::refusal::Refusal,
     state::{data_folder::MAGIC, journal::Instance},
 };
+use swell_sandbox::shim::IMAGE_IDS;
 use swell_system::checksummed_file::{self, Error};
 use swell_values::ids::DeploymentId;
 use swell_wire::desired::DesiredData;
@@ -245,13 +246,17 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
 }
 
 /// Refuses a path that overlaps a directory in which another environment of the pipeline has data.
+/// All images store the same ids, so a directory of an image's user is checked against every
+/// pipeline.
 fn check_not_shared(
     id: &DeploymentId,
     path: &Path,
     known: &BTreeMap<DeploymentId, Uses>,
 ) -> Result<(), Refusal> {
-    let siblings = known.iter().filter(|(other, _)| other.is_sibling_of(id));
-    for (other, directories) in siblings {
+    let is_of_image = path.metadata().is_ok_and(|found| IMAGE_IDS.contains(&found.uid()));
+    let rivals =
+        known.iter().filter(|(other, _)| other.is_sibling_of(id) || is_of_image && *other != id);
+    for (other, directories) in rivals {
         for (theirs, uses) in directories {
             let overlaps = path.starts_with(theirs) || theirs.starts_with(path);
             if overlaps && identity_at(theirs).is_some_and(|identity| has_used(uses, identity)) {

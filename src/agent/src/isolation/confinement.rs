@@ -229,7 +229,7 @@ impl Confinement {
             hidden: self.hidden.clone(),
             writable,
             mounts,
-            layer_bytes: service.limits.disk.unwrap_or(LAYER_SIZE).0,
+            layer_bytes: service.limits.disk.unwrap_or(LAYER_SIZE).0.min(self.policy.disk_max.0),
             network: None,
         }))
     }

@@ -2,8 +2,9 @@
 //! the service's user. Blocking.
 //!
 //! The agent runs as root, but unprivileged users may have write access to directories along the
-//! path. So the path is walked one component at a time through open file descriptors. Only symlinks
-//! owned by root are followed, and the owner of an existing directory is never changed.
+//! path. So the path is walked one component at a time through open file descriptors. A symlink is
+//! followed only if root owns it and every directory before it. The owner of an existing directory
+//! is never changed.
 
 use std::{
     collections::VecDeque,
@@ -118,7 +119,13 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
     let mut at = root()?;
     let mut links = 0;
     let mut tries = 0;
+    let mut stranger = None;
     while let Some(name) = ahead.pop_front() {
+        let folder = fstat(&at).map_err(system("looking at the directory of", &name))?;
+        if !is_trusted(folder.st_uid) {
+            stranger = Some(folder.st_uid);
+        }
+
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         match openat(&at, name.as_os_str(), flags, Mode::empty()) {
             Ok(next) => (at, tries) = (next, 0),
@@ -138,7 +145,7 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
             }
             Err(errno @ (Errno::ENOTDIR | Errno::ELOOP)) => {
                 links += 1;
-                let to = match link(&at, &name)? {
+                let to = match link(&at, &name, stranger)? {
                     Some(to) if links <= LINKS_MAX => to,
                     _ => return Err(system("opening directory", &name)(errno)),
                 };
@@ -161,17 +168,23 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
     Err(DataDirError::Taken { owner, user: name_of(user.uid.as_raw()) })
 }
 
-/// The target of `name`, if it is a symlink that is safe to follow. Both the link and its directory
-/// must belong to root or the agent, so that nobody else can have placed it.
-fn link(at: &OwnedFd, name: &OsStr) -> Result<Option<OsString>, DataDirError> {
+fn is_trusted(uid: u32) -> bool {
+    uid == 0 || uid == geteuid().as_raw()
+}
+
+/// The target of `name`, if it is a symlink that is safe to follow. `stranger` is another user who
+/// owns a directory on the way to it, and so could have moved even root's link there.
+fn link(
+    at: &OwnedFd,
+    name: &OsStr,
+    stranger: Option<u32>,
+) -> Result<Option<OsString>, DataDirError> {
     let found =
         fstatat(at, name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(system("looking at", name))?;
     if SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT != SFlag::S_IFLNK {
         return Ok(None);
     }
-    let folder = fstat(at).map_err(system("looking at the directory of", name))?;
-    let is_trusted = |uid: u32| uid == 0 || uid == geteuid().as_raw();
-    match [folder.st_uid, found.st_uid].into_iter().find(|uid| !is_trusted(*uid)) {
+    match stranger.into_iter().chain([found.st_uid]).find(|uid| !is_trusted(*uid)) {
         Some(owner) => Err(DataDirError::Link { name: name.to_owned(), owner: name_of(owner) }),
         None => readlinkat(at, name).map(Some).map_err(system("reading link", name)),
     }
@@ -330,6 +343,11 @@ mod tests {
             assert!(make_folder(&folder, Some(user(nobody))).is_err());
             fs::remove_file(&link).unwrap();
         }
+
+        // So is root's symlink in root's directory, anywhere inside the service's data.
+        fs::create_dir(own.join("of-root")).unwrap();
+        symlink(&victim, own.join("of-root/link")).unwrap();
+        assert!(make_folder(&own.join("of-root/link/new"), Some(user(nobody))).is_err());
 
         assert_eq!((owner(&victim), fs::read_dir(&victim).unwrap().count()), (0, 0));
         // A directory that the service swapped in for the newly created one keeps its owner.

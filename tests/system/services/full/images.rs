@@ -114,7 +114,10 @@ fn artifact_runs_in_an_image_on_a_target_without_python_and_hostile_images_stay_
     shop.sh(&format!("mkdir outside more/etc more/var; for link in etc/group etc/resolv.conf var/lib run out; do ln -s /proc/1/root{} more/$link; done", outside.display()));
     shop.import("python", "--config.exposedports 80/tcp");
     shop.assert_deployed(&deploy("command = ['python3', 'app.py']\ndata = ['state']"));
-    assert!(shop.get("/").ends_with("/usr/local/bin/python3 True"), "{}", shop.get("/"));
+    // The image names no user, so it runs as a root that is not the machine's.
+    let ids = shop.get("/file//proc/self/uid_map");
+    assert!(ids.lines().all(|line| line.split_whitespace().nth(1) != Some("0")), "{ids}");
+    assert!(shop.get("/").ends_with("/usr/local/bin/python3 False"), "{}", shop.get("/"));
     assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
 
     for (lines, message) in [
