@@ -176,7 +176,8 @@ const BAD = [
 
 const GOOD = [
   { name: "identical", title: "Identical, with 1.5% errors", backgroundErrors: 0.015 },
-  { name: "cold-cache", title: "Cold cache", both: coldCache() },
+  // With 5% of the users, the cache takes over a minute to fill. A bake of 30 s pauses.
+  { name: "cold-cache", title: "Cold cache, default bakes", both: coldCache(), hasDefaultBakes: true },
   {
     name: "outage",
     title: "Shared outage",
