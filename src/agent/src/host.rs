@@ -146,6 +146,7 @@ impl Agent {
             tokio::join!(
                 tasks::run(Arc::clone(&context)),
                 context.networks.run(),
+                context.networks.follow_servers(&context.servers),
                 local_status::serve(&context),
                 Arc::clone(&context.monitor).run(),
                 ofrep::serve(listener, Arc::clone(&context.flags)),

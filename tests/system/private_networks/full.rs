@@ -110,6 +110,17 @@ fn instance_cannot_send_from_a_port_of_its_target() {
 }
 
 #[test]
+fn stranger_cannot_reach_an_internal_service_at_its_target() {
+    let site = Site::start(1);
+    start_deploy(&site, "api", 1, &scout("proxy.callers = ['shop']"));
+    assert_eq!(site.ended_rollout("api", 0)["state"], "deployed");
+
+    let [mapped, _] = addresses_of(&site.targets["web-1"], 80);
+    site.wait_until("the gateway's machine connects", |_| TcpStream::connect(mapped).is_ok());
+    assert!(!connects(&Machine::new(99), mapped));
+}
+
+#[test]
 fn agents_on_loopback_share_a_machine_and_clean_up_when_they_stop() {
     require_root();
     test_images::layout("redis");

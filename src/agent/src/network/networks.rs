@@ -9,7 +9,12 @@ use std::{
     time::Duration,
 };
 
-use tokio::{net::TcpStream, sync::watch, task::JoinSet, time::timeout};
+use tokio::{
+    net::{TcpStream, lookup_host},
+    sync::watch,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 
 use super::{
     links::Namespace,
@@ -24,11 +29,14 @@ use crate::{
     state::journal::Instance,
 };
 use swell_sandbox::shim::{Isolation, ShimSpec};
+use swell_session::Servers;
 use swell_values::ids::DeploymentId;
 use swell_wire::names::{AddressBook, Names};
 
 /// Interval at which lost rules are restored, and ended networks removed.
 const RECONCILE_EVERY: Duration = Duration::from_secs(2);
+/// Interval and timeout for resolving the names of the servers.
+const RESOLVE_EVERY: Duration = Duration::from_secs(30);
 /// Time within which a gateway must accept a connection. It allows for one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -109,6 +117,22 @@ impl Networks {
         }
     }
 
+    /// Keeps the addresses of `servers` current for the rules, until the future is dropped.
+    pub async fn follow_servers(&self, servers: &Servers) {
+        loop {
+            let mut addresses = BTreeSet::new();
+            for url in servers.urls() {
+                addresses.extend(resolve(&url).await.unwrap_or_default());
+            }
+            let stored = self.locked(move |reconciler, _| {
+                reconciler.servers = addresses;
+                Ok(())
+            });
+            log_failure(stored.await);
+            sleep(RESOLVE_EVERY).await;
+        }
+    }
+
     /// Removes the networks whose commands have ended, and repairs the others.
     pub async fn reconcile(&self) {
         log_failure(self.locked(Reconciler::reconcile).await);
@@ -161,7 +185,11 @@ fn network_of(instance: &Instance, shim: &Path) -> Network {
     for (name, outer) in &instance.ports {
         ports.insert(*outer, instance.listening_port(name).unwrap_or(*outer));
     }
+
+    let service = &instance.settings.settings;
+    let hidden = if service.proxy.internal { service.traffic_port() } else { None };
     Network {
+        internal_port: hidden.and_then(|name| instance.listening_port(name)),
         deployment: DeploymentId::new(&instance.release.pipeline, &instance.environment),
         team: instance.settings.settings.team.clone(),
         shim: shim.to_owned(),
@@ -183,6 +211,12 @@ fn without_isolation(instance: &Instance, network: &Network) -> Result<Starting,
 fn unavailable(instance: &Instance, why: &str, hint: &str) -> Refusal {
     let reason = format!("failed to give {} a private network: {why}", instance.service);
     Refusal { blames_target: true, ..Refusal::new(reason, hint) }
+}
+
+async fn resolve(url: &str) -> Option<Vec<IpAddr>> {
+    let host = format!("{}:0", reqwest::Url::parse(url).ok()?.host_str()?);
+    let found = timeout(RESOLVE_EVERY, lookup_host(host)).await.ok()?.ok()?;
+    Some(found.map(|address| address.ip()).collect())
 }
 
 fn log_failure(result: io::Result<()>) {

@@ -40,6 +40,7 @@ const LINK_TRIES_MAX: usize = 4;
 /// The networks of one agent.
 pub(super) struct Reconciler {
     pub record: Record,
+    pub servers: BTreeSet<IpAddr>,
     /// See [`Rules::unreachable`].
     pub unreachable: BTreeSet<SocketAddr>,
     settings: Settings,
@@ -73,6 +74,7 @@ impl Reconciler {
         Self {
             saved: record.clone(),
             record,
+            servers: BTreeSet::new(),
             unreachable: BTreeSet::new(),
             settings,
             folder,
@@ -194,6 +196,7 @@ impl Reconciler {
             names: &names,
             resolvers: &resolvers,
             links,
+            servers: &self.servers,
             unreachable: &self.unreachable,
         };
         let script = rules.script();

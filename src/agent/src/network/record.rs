@@ -36,6 +36,9 @@ pub(super) struct Network {
     pub address: Ipv4Addr,
     /// For each leased port of the target, the port on which the program listens.
     pub ports: BTreeMap<u16, u16>,
+    /// The port on which the program listens for calls, if its service is hidden from the public.
+    #[serde(default)]
+    pub internal_port: Option<u16>,
 }
 
 impl Record {

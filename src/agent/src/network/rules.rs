@@ -38,6 +38,7 @@ pub(super) struct Rules<'a> {
     pub names: &'a BTreeMap<DeploymentId, DeploymentNames>,
     pub resolvers: &'a Resolvers,
     pub links: &'a [Link],
+    pub servers: &'a BTreeSet<IpAddr>,
     /// The internal listeners of gateways that accept no connection.
     pub unreachable: &'a BTreeSet<SocketAddr>,
 }
@@ -97,10 +98,25 @@ impl Rules<'_> {
                 rules.push(format!("ports {PORT} {outer} dnat to {address}:{inner}"));
             }
             if network.deployment.pipeline.accessory().is_some() {
-                rules.push(format!("accessories ip daddr {address} goto refuse"));
+                rules.push(format!("strangers ip daddr {address} goto refuse"));
+            } else if let Some(port) = network.internal_port {
+                let others = format!("ip saddr != {}", self.gateways_and_servers());
+                rules.push(format!(
+                    "strangers ip daddr {address} {PORT} {port} {others} goto refuse"
+                ));
             }
         }
         rules
+    }
+
+    /// The machines besides targets that reach an internal service. Servers run its HTTP gates.
+    fn gateways_and_servers(&self) -> String {
+        let mut all = self.servers.clone();
+        all.extend(self.book.names.gateway_ports.iter().map(|(address, _)| *address));
+        all.extend(self.book.names.gateways.iter().map(SocketAddr::ip));
+        // nft accepts no empty list.
+        all.insert(self.settings.address);
+        set_of(all.into_iter().filter(IpAddr::is_ipv4))
     }
 
     fn of_exceptions(&self) -> Vec<String> {
