@@ -242,7 +242,7 @@ impl<'a> Change<'a> {
         let hint = failure.hint_text().unwrap_or_default().to_owned();
         let noun = self.kind.noun();
         failure.hint(format!(
-            "{hint}; the name is part of host names, so to keep serving: create the new {noun}, deploy, move the clients (`swell domain add DOMAIN SERVICE --replace`), remove the old one"
+            "{hint}; the name is part of host names, and a new {noun} starts with empty accessories and `data`; to keep serving without them: create the new {noun}, deploy, move the clients (`swell domain add DOMAIN SERVICE --replace`), remove the old one"
         ))
     }
 }

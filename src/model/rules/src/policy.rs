@@ -122,7 +122,8 @@ pub fn check_entry<T: ReadTables>(
 /// a release without services have no other network to inherit.
 fn check_networks(environment: &Environment, release: &Release) -> Result<(), ProtectionRejection> {
     let services = &release.file.service;
-    let on_host = services.iter().find(|(_, service)| !service.is_private());
+    let mut programs = services.iter().chain(&release.file.accessory);
+    let on_host = programs.find(|(_, service)| !service.is_private());
     let is_private = on_host.is_none() && !services.is_empty();
     if is_private || !environment.policy.protection.private_networks {
         return Ok(());

@@ -6,7 +6,7 @@ use swell_pipeline_file::PipelineFile;
 use swell_records::{
     fleet::{
         EnvironmentAction, FleetAction,
-        observation::{Observation, Progress},
+        observation::{Observation, Progress, observation_key},
     },
     pipeline::PipelineAction,
     placement::PlacementAction,
@@ -23,6 +23,7 @@ use swell_values::{ids::RolloutId, principal::Role, secret::SecretId, testing::n
 use super::{Changes, Standing, statuses};
 use crate::{
     detachment::attachable,
+    names::Participant,
     placement::due_actions,
     routing::derive::route_table,
     testing::{World, artifact, info},
@@ -312,4 +313,20 @@ fn restored_cluster_starts_no_accessory_that_an_unknown_target_may_have() {
 
     let id = request(&mut world, 2, DB);
     assert_eq!(outcome(&mut world, id), "accessory_empty");
+}
+
+#[test]
+fn cache_keeps_its_name_on_a_drained_target_until_its_replacement_serves() {
+    let mut world = fleet();
+    deploy(&mut world, 1, "accessory.cache = { command = ['cache'], ports.tcp = 6379 }");
+    let cache = world.accessory("cache");
+    let old = cache.placement.services[0].placed.targets().min().unwrap();
+
+    let mut seen: Observation = world.get(observation_key(&cache.id(), old));
+    seen.report.instances[0].ports.insert(name("tcp"), 20_000);
+    world.put(&seen);
+    world.ok(FleetAction::Drain { name: info(old).name, why: None, allow_outage: false });
+
+    let named = Participant::of(&world.tables, &world.accessory("cache")).unwrap().unwrap();
+    assert_eq!(named.accessory.unwrap().ports[&6379][0].ip(), info(old).address);
 }

@@ -83,7 +83,11 @@ fn address<T: ReadTables>(
     name: &ServiceName,
     port: &PortName,
 ) -> Result<Option<SocketAddr>, TablesError> {
-    for number in deployment.placement.entries(name).flat_map(|entry| entry.placed.targets()) {
+    // An instance that is being replaced keeps the name until its replacement serves.
+    let kept = deployment.placement.entries(name).flat_map(|entry| entry.kept.targets());
+    let placed = deployment.placement.entries(name).flat_map(|entry| entry.placed.targets());
+
+    for number in kept.chain(placed) {
         let seen: Option<Observation> = tables.get(&observation_key(&deployment.id(), number))?;
         let mut instances = seen.iter().flat_map(|seen| &seen.report.instances);
 
