@@ -66,8 +66,9 @@ fn of_warning(service: &str, warning: &InstanceWarning, targets: &str) -> Wordin
         InstanceWarning::DisposableDatabase(path) => Wording::new(
             at_risk,
             format!(
-                "save the file before the next deploy or restart, and keep it in a directory \
-                 of `data`; {or_disposable}"
+                "before any deploy or restart, copy the file on the target from /proc/PID/cwd or \
+                 /proc/PID/root of the instance, and then keep it in a directory of `data`; \
+                 {or_disposable}"
             ),
         )
         .detail(format!("the database file {path} is in the disposable layer on {targets}")),
