@@ -89,7 +89,10 @@ impl Place {
             writable: [(self.root.path().to_owned(), self.root.path().canonicalize().unwrap())]
                 .into(),
             release: None,
-            image: None, mounts: [].into(), layer_bytes: 0, network: None,
+            image: None,
+            mounts: [].into(),
+            layer_bytes: 0,
+            network: None,
         };
         self.spec(Isolation::Process(process), script)
     }

@@ -421,7 +421,8 @@ impl Deployment {
                 state,
                 restarts: 0,
                 has_data: false,
-                fails_probe: false, warnings: Vec::new(),
+                fails_probe: false,
+                warnings: Vec::new(),
             }));
         }
 

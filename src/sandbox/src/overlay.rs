@@ -53,14 +53,15 @@ pub struct Overlay<'a> {
 impl Overlay<'_> {
     /// Mounts the overlay on `target`, which may be the upper directory itself.
     pub fn mount(&self, target: &Path) -> Result<(), FileError> {
-hand_over(self.upper, self.id_base).map_err(failed("hand over", self.upper))?;
-let map = IdMap::default().with(0, self.id_base, ID_COUNT);
-let ids = user_namespace::create(&map, &map, 0).map_err(failed("map user ids for", target))?;
-self.mount_mapped(target, &ids)
-}
+        hand_over(self.upper, self.id_base).map_err(failed("hand over", self.upper))?;
+        let map = IdMap::default().with(0, self.id_base, ID_COUNT);
+        let ids =
+            user_namespace::create(&map, &map, 0).map_err(failed("map user ids for", target))?;
+        self.mount_mapped(target, &ids)
+    }
 
-/// Mounts the overlay with the id maps of the user namespace `ids`, and changes no owner.
-pub(crate) fn mount_mapped(&self, target: &Path, ids: &File) -> Result<(), FileError> {
+    /// Mounts the overlay with the id maps of the user namespace `ids`, and changes no owner.
+    pub(crate) fn mount_mapped(&self, target: &Path, ids: &File) -> Result<(), FileError> {
         // Use a new work directory: mounting empties it, and a mount from before a restart may
         // still use the old one.
         let own = mkdtemp(&self.scratch.join("overlay-XXXXXX"))

@@ -54,7 +54,12 @@ struct LoopConfig {
 
 /// Creates a file system in a sparse file on the disk of `folder`, and returns its detached mount.
 pub(crate) fn on_disk(folder: &Path, bytes: u64, inodes: u64) -> io::Result<File> {
-    let file = File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(folder)?;
+    let file = File::options()
+        .read(true)
+        .write(true)
+        .mode(0o600)
+        .custom_flags(libc::O_TMPFILE)
+        .open(folder)?;
     format(&file, bytes, inodes)?;
 
     let control = File::open("/dev/loop-control")?;
@@ -90,9 +95,15 @@ pub(crate) fn format(file: &File, bytes: u64, inodes: u64) -> io::Result<()> {
 }
 
 fn attach(file: &File, device: &File) -> nix::Result<()> {
-    let config = LoopConfig { fd: file.as_raw_fd(), before_flags: [0; 14], flags: LO_FLAGS_AUTOCLEAR, after_flags: [0; 30] };
+    let config = LoopConfig {
+        fd: file.as_raw_fd(),
+        before_flags: [0; 14],
+        flags: LO_FLAGS_AUTOCLEAR,
+        after_flags: [0; 30],
+    };
     // SAFETY: the structure has the layout that loop(4) documents, and outlives the call.
-    Errno::result(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) }).map(drop)
+    Errno::result(unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) })
+        .map(drop)
 }
 
 fn mount(kind: &CStr, options: &str) -> io::Result<File> {
@@ -111,12 +122,26 @@ fn mount(kind: &CStr, options: &str) -> io::Result<File> {
     unsafe { owned(libc::syscall(libc::SYS_fsmount, context.as_raw_fd(), FS_CLOEXEC, attributes)) }
 }
 
-fn configure(context: &File, command: u32, key: Option<&str>, value: Option<&str>) -> io::Result<()> {
+fn configure(
+    context: &File,
+    command: u32,
+    key: Option<&str>,
+    value: Option<&str>,
+) -> io::Result<()> {
     let key = key.map(CString::new).transpose()?;
     let value = value.map(CString::new).transpose()?;
     let pointer = |text: &Option<CString>| text.as_deref().map_or(ptr::null(), CStr::as_ptr);
     // SAFETY: each pointer is null or a string that outlives the call, as fsconfig(2) documents.
-    let result = unsafe { libc::syscall(libc::SYS_fsconfig, context.as_raw_fd(), command, pointer(&key), pointer(&value), 0) };
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_fsconfig,
+            context.as_raw_fd(),
+            command,
+            pointer(&key),
+            pointer(&value),
+            0,
+        )
+    };
     Ok(Errno::result(result).map(drop)?)
 }
 

@@ -10,7 +10,11 @@ use caps::{CapSet, Capability};
 use nix::{
     errno::Errno,
     sched::{CloneFlags, unshare},
-    sys::{prctl, signal::{Signal, kill}, wait::waitpid},
+    sys::{
+        prctl,
+        signal::{Signal, kill},
+        wait::waitpid,
+    },
     unistd::{ForkResult, Pid, Uid, fork, seteuid},
 };
 
@@ -69,12 +73,18 @@ fn unshare_as(owner: u32) -> nix::Result<()> {
         // The owner's other processes must not trace this one.
         prctl::set_dumpable(false)?;
         // Some systems let only privileged processes create user namespaces.
-        caps::raise(None, CapSet::Effective, Capability::CAP_SYS_ADMIN).map_err(|_| Errno::EPERM)?;
+        caps::raise(None, CapSet::Effective, Capability::CAP_SYS_ADMIN)
+            .map_err(|_| Errno::EPERM)?;
     }
     unshare(CloneFlags::CLONE_NEWUSER)
 }
 
-fn map_ids(helper: Pid, mut answer: &UnixStream, users: &IdMap, groups: &IdMap) -> io::Result<File> {
+fn map_ids(
+    helper: Pid,
+    mut answer: &UnixStream,
+    users: &IdMap,
+    groups: &IdMap,
+) -> io::Result<File> {
     let mut errno = [0];
     answer.read_exact(&mut errno)?;
     if errno != [0] {

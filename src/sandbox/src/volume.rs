@@ -18,7 +18,10 @@ use nix::{
     sys::{stat::minor, statvfs::statvfs},
 };
 
-use crate::{scratch_disk::{BLOCK_BYTES, EXT4_OPTIONS, FULL_BELOW_BYTES, TOOL_PATH, format, run, tool}, shim::ContainerSpec};
+use crate::{
+    scratch_disk::{BLOCK_BYTES, EXT4_OPTIONS, FULL_BELOW_BYTES, TOOL_PATH, format, run, tool},
+    shim::ContainerSpec,
+};
 use swell_system::files::{FileError, failed};
 
 /// The first user id that is used for volumes. The id ranges from here on are above those that
@@ -58,8 +61,8 @@ impl Volume {
     pub fn create(&self, bytes: u64, inodes: u64) -> Result<(), FileError> {
         let image = self.image();
         let file = File::options().write(true).create_new(true).mode(0o600).open(&image);
-let file = file.map_err(failed("create", &image))?;
-format(&file, bytes, inodes).map_err(failed("make a file system in", &image))?;
+        let file = file.map_err(failed("create", &image))?;
+        format(&file, bytes, inodes).map_err(failed("make a file system in", &image))?;
         self.mount()
     }
 

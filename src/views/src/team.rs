@@ -4,11 +4,13 @@ use swell_api::{
     access::team::{GrantView, TeamView},
     pipeline::{PipelineView, RepositoryView},
 };
-use swell_records::{person::Person, token::TokenByName, 
+use swell_records::{
+    person::Person,
     pipeline::Pipeline,
     repository::{Ref, Repository},
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, TablesError, key},
     team::{Grant, Grantee, Owned, Scope, ServiceAccount, Team},
+    token::TokenByName,
 };
 use swell_rules::team::apply::owned_by;
 
@@ -42,7 +44,10 @@ pub fn grant_view<T: ReadTables>(tables: &T, grant: Grant) -> Result<GrantView, 
 }
 
 /// The [`grant_view`] of each grant.
-pub fn grant_views<T: ReadTables>(tables: &T, grants: Vec<Grant>) -> Result<Vec<GrantView>, TablesError> {
+pub fn grant_views<T: ReadTables>(
+    tables: &T,
+    grants: Vec<Grant>,
+) -> Result<Vec<GrantView>, TablesError> {
     grants.into_iter().map(|grant| grant_view(tables, grant)).collect()
 }
 

@@ -7,8 +7,8 @@ use swell_records::token::{Credential, Token, TokenState};
 use swell_values::principal::Role;
 use utoipa::{IntoParams, ToSchema};
 
+use crate::access::team::GrantView;
 use crate::open::Open;
-use crate::{access::team::GrantView};
 
 /// A token of a person or machine.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -104,7 +104,7 @@ pub fn text(grants: Vec<GrantView>) -> String {
             Some(names) => names.join(", "),
         };
         let note = if grant.unknown_person { " (no account or token yet)" } else { "" };
-[grant.grantee + note, grant.role.to_string(), scope, environments]
+        [grant.grantee + note, grant.role.to_string(), scope, environments]
     });
     table(["WHO", "ROLE", "ON", "ENVIRONMENTS"], rows, "no grants; add one with `swell grant add`")
 }

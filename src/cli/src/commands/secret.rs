@@ -435,7 +435,10 @@ async fn rotate(
 }
 
 /// The first remaining deployment in the server's order, which has staging before production.
-fn next_to_rotate<'a>(secret: &'a SecretView, remaining: &BTreeSet<(&'a str, &'a str)>) -> Option<(&'a str, &'a str)> {
+fn next_to_rotate<'a>(
+    secret: &'a SecretView,
+    remaining: &BTreeSet<(&'a str, &'a str)>,
+) -> Option<(&'a str, &'a str)> {
     let usages = secret.usages.iter().flatten();
     usages
         .map(|usage| (usage.pipeline.as_str(), usage.environment.as_str()))

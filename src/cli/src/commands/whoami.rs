@@ -22,9 +22,10 @@ pub fn token(context: &Context, who: &WhoamiView) -> String {
 pub async fn run(context: &Context) -> Result<Exit> {
     let client = context.client()?;
     let Answer { view: who, value } = client.send(api::get_identity()).await?;
-let identity = format!("{}:{} at {} ({})\n", who.role, who.name, client.addr(), token(context, &who));
-context.output.result(&value, || identity + &roles(who))?;
-Ok(Exit::Done)
+    let identity =
+        format!("{}:{} at {} ({})\n", who.role, who.name, client.addr(), token(context, &who));
+    context.output.result(&value, || identity + &roles(who))?;
+    Ok(Exit::Done)
 }
 
 /// The groups and grants of the caller, unless the token's role says it all.

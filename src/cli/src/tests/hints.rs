@@ -40,7 +40,7 @@ fn fault(tree: &clap::Command, line: &str) -> Option<String> {
     }
 
     while let Some(word) = words.next() {
-        if ["|", "…", "\\"].contains(&word) {
+        if ["|", "…", "\\", "--"].contains(&word) {
             return None;
         }
         if word.starts_with('-') {

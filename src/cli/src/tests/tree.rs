@@ -111,7 +111,7 @@ fn short_help_matches_snapshot() {
       Getting started  dev init validate schema login ui doctor
       Build            pipeline repo forge trigger build retry tests artifact image
       Deploy           plan deploy reconfigure undeploy flag run task
-      Instances        restart scale move
+      Instances        restart scale move accessory
       Watch            status logs history diff events
       Steer a rollout  preview approve promote pause resume
       In an incident   why changes rollback abort hold override-freeze

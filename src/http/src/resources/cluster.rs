@@ -6,10 +6,11 @@ use crate::{
     app::App, auth::caller::Caller, enforcement::authentication::token_of, problem::Problem,
 };
 use swell_api::{access::token::WhoamiView, cluster::ClusterView, open::Open};
-use swell_records::{person::Person, 
+use swell_records::{
     build::Runner,
     cluster::Cluster,
     fleet::connected,
+    person::Person,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan},
     token::next_machine_expiry,
 };
@@ -67,9 +68,16 @@ pub async fn whoami(
     let token_id = token.id().to_string();
     let expires_at = token.expires_at.0;
 
-let view = app.node.view();
-let person = if caller.role.is_person() { Person::get(&view, &caller.name)? } else { None };
-let groups = person.map(|person| Vec::from_iter(person.groups));
-let grants = Rights::load(&view, &caller)?.grants().iter().cloned().map(Into::into).collect();
-Ok(Json(WhoamiView { role: Open::Known(caller.role), name: caller.name, token_id, expires_at, groups, grants }))
+    let view = app.node.view();
+    let person = if caller.role.is_person() { Person::get(&view, &caller.name)? } else { None };
+    let groups = person.map(|person| Vec::from_iter(person.groups));
+    let grants = Rights::load(&view, &caller)?.grants().iter().cloned().map(Into::into).collect();
+    Ok(Json(WhoamiView {
+        role: Open::Known(caller.role),
+        name: caller.name,
+        token_id,
+        expires_at,
+        groups,
+        grants,
+    }))
 }

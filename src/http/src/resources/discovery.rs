@@ -185,7 +185,8 @@ mod tests {
             state,
             restarts: 0,
             has_data: false,
-            fails_probe: false, warnings: Vec::new(),
+            fails_probe: false,
+            warnings: Vec::new(),
         };
 
         let report = Report {

@@ -80,7 +80,7 @@ pub async fn add(
     };
     let outcome = app.propose(caller, guards, TeamAction::Grant(Box::new(grant.clone()))).await?;
     let view = app.node.view();
-Ok(Answer::read(&view, grant_view(&view, grant)?, None).after(&outcome))
+    Ok(Answer::read(&view, grant_view(&view, grant)?, None).after(&outcome))
 }
 
 /// Takes roles away from a person, a group or a service account, with immediate effect.

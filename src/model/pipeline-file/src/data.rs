@@ -56,7 +56,8 @@ impl Data {
 
     fn mount(&mut self, item: &Value<'_>, folder: String, path: String) -> Option<()> {
         let place = Path::new(".").join(&path);
-        let overlaps = |other: &&str| place.starts_with(other) || Path::new(other).starts_with(&place);
+        let overlaps =
+            |other: &&str| place.starts_with(other) || Path::new(other).starts_with(&place);
         let help = if !is_plain(&path) || !has_name(&path) || path.contains("${") {
             "write a path such as \"./storage\" or \"/var/lib/app\", without `..` or variables"
         } else if RESERVED.iter().any(overlaps) {

@@ -45,8 +45,9 @@ pub use self::{
     proxy::{AssetGlobs, Caller, ProxySettings},
     quantities::Thousandths,
     schema::json_schema,
-    service::{ImageSetting, 
-        INSTANCES_MAX, Limits, Port, SecretUse, Service, ServiceNetwork, Signal, Start, Stop,
+    service::{
+        INSTANCES_MAX, ImageSetting, Limits, Port, SecretUse, Service, ServiceNetwork, Signal,
+        Start, Stop,
     },
     task::{EnvironmentSettings, Task},
 };

@@ -139,7 +139,9 @@ impl fmt::Display for Forbidden {
             (Lack::Administrator, _) if self.permission == Permission::ManageImages => f.write_str(
                 "only an administrator may manage an image whose name does not begin with `TEAM/`",
             ),
-(Lack::Administrator, _) if self.permission == Permission::ManageSecrets => f.write_str("only an administrator may manage a shared secret"),
+            (Lack::Administrator, _) if self.permission == Permission::ManageSecrets => {
+                f.write_str("only an administrator may manage a shared secret")
+            }
             (Lack::Administrator, _) => f.write_str("only an administrator may do this"),
             (Lack::Person, _) if self.permission == Permission::Administer => {
                 f.write_str("a machine may change only its own target")
@@ -172,8 +174,12 @@ impl Forbidden {
                 "ask an administrator or an operator; `swell grant ls` and `swell env show` list \
                  the operators"
             }
-Lack::Administrator if self.permission == Permission::ManageSecrets => "for a secret of your own pipeline, add `--pipeline NAME`",
-Lack::Administrator if self.permission == Permission::ManageMembers => "ask an administrator, or name your team or its service account (TEAM/NAME)",
+            Lack::Administrator if self.permission == Permission::ManageSecrets => {
+                "for a secret of your own pipeline, add `--pipeline NAME`"
+            }
+            Lack::Administrator if self.permission == Permission::ManageMembers => {
+                "ask an administrator, or name your team or its service account (TEAM/NAME)"
+            }
             Lack::Administrator => "ask an administrator",
             Lack::Person | Lack::Machine => "`swell whoami` shows whose token you use",
         }

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
-use swell_records::{condition::ConditionKind, 
+use swell_records::{
+    condition::ConditionKind,
     failing_requests::FailingRequests,
     fleet::{
         ObservedTargets,
@@ -165,7 +166,9 @@ impl DeploymentHealth {
         for (health, targets) in TargetHealth::split(observed, targets, reachable) {
             *self.targets.entry(health).or_default() |= targets.bitmap(observed.chunk);
         }
-for (kind, warned) in &observed.warned { *self.warned.entry(*kind).or_default() |= (*warned & reachable).bitmap(observed.chunk); }
+        for (kind, warned) in &observed.warned {
+            *self.warned.entry(*kind).or_default() |= (*warned & reachable).bitmap(observed.chunk);
+        }
         self.serving += u64::from((reachable & observed.serving).len());
         let restarts = observed.restarts.iter().filter(|(target, _)| targets.contains(**target));
         self.restarts += restarts.map(|(_, restarts)| u64::from(*restarts)).sum::<u64>();

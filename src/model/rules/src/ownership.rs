@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use swell_pipeline_file::PipelineFile;
-use swell_records::{access::{Forbidden, Lack}, 
+use swell_records::{
+    access::{Forbidden, Lack},
     event::{DataKey, EventKind},
     image::{ImageByName, find_stored},
     pipeline::{AllowedSources, Pipeline, Source},
@@ -67,10 +68,15 @@ pub fn implied_team<T: ReadTables>(
         return Ok(Owned::Repository(repository.clone()).team(tables)?.unwrap_or_default());
     }
 
-if !rights.allows(tables, Permission::ReadSite, &Resource::Site)? {
-let forbidden = Forbidden { permission: Permission::Create, subject: Subject::Cluster, environment: None, lack: Lack::Membership };
-return Err(Rejection::Forbidden(Box::new(forbidden)).into());
-}
+    if !rights.allows(tables, Permission::ReadSite, &Resource::Site)? {
+        let forbidden = Forbidden {
+            permission: Permission::Create,
+            subject: Subject::Cluster,
+            environment: None,
+            lack: Lack::Membership,
+        };
+        return Err(Rejection::Forbidden(Box::new(forbidden)).into());
+    }
 
     let mut joined_team = None;
     let mut allowed = BTreeSet::new();

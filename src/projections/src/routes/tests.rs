@@ -125,7 +125,8 @@ impl Templates {
                             ][usize::from(*state) % 5],
                             restarts: 0,
                             has_data: false,
-                            fails_probe: false, warnings: Vec::new(),
+                            fails_probe: false,
+                            warnings: Vec::new(),
                         }
                     };
 

@@ -38,7 +38,9 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Resul
         symlink(private, dir.join(SECRETS_LINK)).map_err(not_written)?;
         secrets.write(&dir.join(SECRETS), unistd::geteuid().as_raw()).map_err(not_written)?;
     }
-    child::start(dir, spec, &environment(dir, spec), None, || child::limit_open_files(spec.limits.nofile))
+    child::start(dir, spec, &environment(dir, spec), None, || {
+        child::limit_open_files(spec.limits.nofile)
+    })
 }
 
 /// The command's environment, including the marker. Paths of secrets are rewritten to their actual

@@ -17,7 +17,8 @@ use nix::{
 };
 
 use super::{
-    inherited::reset_inherited,init::{Init, NewNamespace},
+    inherited::reset_inherited,
+    init::{Init, NewNamespace},
     input,
     record::{CHILD_PID_FILE, Failure, Outcome, write_process},
     spec::ShimSpec,
@@ -36,7 +37,7 @@ pub(super) struct Child {
     /// The egress relay. Only a container with network access has one.
     pub relay: Option<RelayProcess>,
     /// Process 1 of an instance's process namespace.
- pub init: Option<Init>,
+    pub init: Option<Init>,
 }
 
 /// Starts `spec.command` with `env`. `setup` runs in the child just before the change of directory,
@@ -45,7 +46,8 @@ pub(super) struct Child {
 pub(super) fn start(
     dir: &Path,
     spec: &ShimSpec,
-    env: &[(String, String)], namespace: Option<NewNamespace>,
+    env: &[(String, String)],
+    namespace: Option<NewNamespace>,
     setup: impl FnOnce() -> Result<(), String>,
 ) -> Result<Child, Failure> {
     let pipe =
@@ -95,7 +97,7 @@ pub(super) fn start(
     };
 
     drop(namespace);
-drop((child_stdin, child_stdout, child_stderr, go_read, status_write));
+    drop((child_stdin, child_stdout, child_stderr, go_read, status_write));
     write_process(&dir.join(CHILD_PID_FILE), pid).map_err(|error| failure(error.to_string()))?;
     swell_system::crash::point("shim::after_child");
     File::from(go_write).write_all(b"!").ok();

@@ -1,11 +1,20 @@
 //! The user, groups and capabilities of an instance.
 
-use std::{ffi::CString, fs::{self, File}, io, os::{fd::AsFd, unix::fs::lchown}, path::Path};
+use std::{
+    ffi::CString,
+    fs::{self, File},
+    io,
+    os::{fd::AsFd, unix::fs::lchown},
+    path::Path,
+};
 
 use caps::{CapSet, Capability, CapsHashSet, errors::CapsError};
 use nix::{
     sched::{CloneFlags, setns},
-    sys::{prctl, stat::{Mode, fchmod}},
+    sys::{
+        prctl,
+        stat::{Mode, fchmod},
+    },
     unistd::{self, Gid, Group, Uid, User},
 };
 
@@ -15,7 +24,17 @@ use super::{
 };
 
 /// What an image's root may do. These apply only to the files and processes of its own users.
-const OF_IMAGE_ROOT: [Capability; 9] = [Capability::CAP_CHOWN, Capability::CAP_DAC_OVERRIDE, Capability::CAP_FOWNER, Capability::CAP_FSETID, Capability::CAP_KILL, Capability::CAP_SETGID, Capability::CAP_SETUID, Capability::CAP_SETPCAP, Capability::CAP_NET_BIND_SERVICE];
+const OF_IMAGE_ROOT: [Capability; 9] = [
+    Capability::CAP_CHOWN,
+    Capability::CAP_DAC_OVERRIDE,
+    Capability::CAP_FOWNER,
+    Capability::CAP_FSETID,
+    Capability::CAP_KILL,
+    Capability::CAP_SETGID,
+    Capability::CAP_SETUID,
+    Capability::CAP_SETPCAP,
+    Capability::CAP_NET_BIND_SERVICE,
+];
 
 /// The identity that an instance has on the machine.
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +51,10 @@ impl Identity<'_> {
     /// as a user without a name.
     pub fn account_lines(self) -> [(&'static str, String); 2] {
         let Self { name, uid, gid, .. } = self;
-        [("passwd", format!("{name}:x:{uid}:{gid}::/tmp:/usr/sbin/nologin")), ("group", format!("{name}:x:{gid}:"))]
+        [
+            ("passwd", format!("{name}:x:{uid}:{gid}::/tmp:/usr/sbin/nologin")),
+            ("group", format!("{name}:x:{gid}:")),
+        ]
     }
 
     pub fn give(self, path: &Path) -> io::Result<()> {
@@ -57,7 +79,7 @@ pub(super) struct Credentials {
     gid: Gid,
     groups: Vec<Gid>,
     capabilities: CapsHashSet,
-image: Option<ImageIds>,
+    image: Option<ImageIds>,
 }
 
 impl Credentials {
@@ -84,10 +106,11 @@ impl Credentials {
         }
         let capabilities =
             process.capabilities.iter().map(|name| name.parse()).collect::<Result<_, CapsError>>();
-let image = process.image.as_ref().filter(|image| image.has_own_users);
-let user = image.map(ImageUser::of).transpose()?;
-let granted = groups.iter().map(|group| group.as_raw()).collect();
-Ok(Self { image: user.map(|user| ImageIds::new(user, uid.as_raw(), granted)),
+        let image = process.image.as_ref().filter(|image| image.has_own_users);
+        let user = image.map(ImageUser::of).transpose()?;
+        let granted = groups.iter().map(|group| group.as_raw()).collect();
+        Ok(Self {
+            image: user.map(|user| ImageIds::new(user, uid.as_raw(), granted)),
             name: name.clone(),
             uid,
             gid,
@@ -98,8 +121,8 @@ Ok(Self { image: user.map(|user| ImageIds::new(user, uid.as_raw(), granted)),
 
     pub fn identity(&self) -> Identity<'_> {
         let image = self.image.as_ref();
-let gid = image.map_or(self.gid.as_raw(), |ids| ids.host_gid(ids.user.gid));
-Identity { name: &self.name, uid: self.uid.as_raw(), gid, image }
+        let gid = image.map_or(self.gid.as_raw(), |ids| ids.host_gid(ids.user.gid));
+        Identity { name: &self.name, uid: self.uid.as_raw(), gid, image }
     }
 
     /// Default environment variables. A user of the host has its `HOME` in `/tmp`, because an
@@ -143,28 +166,30 @@ Identity { name: &self.name, uid: self.uid.as_raw(), gid, image }
         }
 
         let mut kept = self.capabilities.clone();
-if self.image.as_ref().is_some_and(|ids| ids.user.uid == 0) { kept.extend(OF_IMAGE_ROOT); }
-for capability in bounding.difference(&kept) {
+        if self.image.as_ref().is_some_and(|ids| ids.user.uid == 0) {
+            kept.extend(OF_IMAGE_ROOT);
+        }
+        for capability in bounding.difference(&kept) {
             caps::drop(None, CapSet::Bounding, *capability).map_err(of_capabilities)?;
         }
         self.switch_user()
             .map_err(|errno| format!("becoming {} ({}): {errno}", self.name, self.uid))?;
 
         // Ambient capabilities survive the exec. They must be in the other sets first.
-caps::set(None, CapSet::Effective, &kept)
-.and_then(|()| caps::set(None, CapSet::Inheritable, &self.capabilities))
-.and_then(|()| caps::set(None, CapSet::Permitted, &kept))
-.and_then(|()| caps::set(None, CapSet::Ambient, &self.capabilities))
-.map_err(of_capabilities)
-}
+        caps::set(None, CapSet::Effective, &kept)
+            .and_then(|()| caps::set(None, CapSet::Inheritable, &self.capabilities))
+            .and_then(|()| caps::set(None, CapSet::Permitted, &kept))
+            .and_then(|()| caps::set(None, CapSet::Ambient, &self.capabilities))
+            .map_err(of_capabilities)
+    }
 
-fn switch_user(&self) -> nix::Result<()> {
-prctl::set_keepcaps(true)?;
-if let Some(ids) = &self.image {
-unistd::setgroups(&ids.groups().map(Gid::from_raw).collect::<Vec<_>>())?;
-unistd::setgid(ids.user.gid.into())?;
-return unistd::setuid(ids.user.uid.into());
-}
+    fn switch_user(&self) -> nix::Result<()> {
+        prctl::set_keepcaps(true)?;
+        if let Some(ids) = &self.image {
+            unistd::setgroups(&ids.groups().map(Gid::from_raw).collect::<Vec<_>>())?;
+            unistd::setgid(ids.user.gid.into())?;
+            return unistd::setuid(ids.user.uid.into());
+        }
 
         unistd::setgroups(&self.groups)?;
         unistd::setgid(self.gid)?;

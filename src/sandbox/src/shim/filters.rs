@@ -28,7 +28,7 @@ const PROTOCOLS_OVER_TCP: [u64; 2] = [256, 262];
 #[derive(Clone, Copy)]
 pub(super) enum Binding<'a> {
     /// Every address, because the network is the instance's own.
- Anything,
+    Anything,
     /// The listed ports, and ephemeral ports that the kernel chooses.
     Ports(&'a [u16]),
     /// No address at all. This is for probes, because a separate Landlock domain would hide the

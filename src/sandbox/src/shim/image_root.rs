@@ -44,7 +44,8 @@ fn keep_owners(image: &ServiceImage, upper: &Path, ids: &ImageIds) -> io::Result
 
     for entry in fs::read_dir(upper)? {
         let name = entry?.file_name();
-        let topmost = image.layers.iter().find_map(|layer| layer.join(&name).symlink_metadata().ok());
+        let topmost =
+            image.layers.iter().find_map(|layer| layer.join(&name).symlink_metadata().ok());
         if let Some(original) = topmost.filter(fs::Metadata::is_dir) {
             let path = upper.join(name);
             lchown(&path, Some(ids.host_uid(original.uid())), Some(ids.host_gid(original.gid())))?;

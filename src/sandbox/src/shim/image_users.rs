@@ -45,7 +45,10 @@ impl ImageUser {
         let users = read_list(&image.layers, "etc/passwd");
         let groups = read_list(&image.layers, "etc/group");
         Self::find(&image.user, &users, &groups).ok_or_else(|| {
-            format!("the image runs as the user `{}`, who is missing from its /etc/passwd", image.user)
+            format!(
+                "the image runs as the user `{}`, who is missing from its /etc/passwd",
+                image.user
+            )
         })
     }
 
@@ -81,7 +84,10 @@ fn records(list: &str) -> impl Iterator<Item = Vec<&str>> {
 
 /// One field of the record with the name or id `key`.
 fn field<'l>(list: &'l str, key: &str, place: usize) -> Option<&'l str> {
-    records(list).find(|fields| fields[0] == key || fields.get(2) == Some(&key))?.get(place).copied()
+    records(list)
+        .find(|fields| fields[0] == key || fields.get(2) == Some(&key))?
+        .get(place)
+        .copied()
 }
 
 /// Layers have no ids above 65535.
@@ -148,14 +154,20 @@ impl ImageIds {
 
     /// Creates the namespace that maps a data directory whose stored owner is `owner`.
     pub fn namespace_of_data(&self, owner: u32) -> io::Result<File> {
-        let usual = IdMap::default().with(STORED_BLOCK, self.block, ID_COUNT).with(self.own, self.own, 1).with(0, 0, SYSTEM_IDS);
+        let usual = IdMap::default()
+            .with(STORED_BLOCK, self.block, ID_COUNT)
+            .with(self.own, self.own, 1)
+            .with(0, 0, SYSTEM_IDS);
         if self.user.uid == 0 || owner != STORED_BLOCK + self.user.uid {
             return user_namespace::create(&usual, &usual, 0);
         }
 
         // An earlier release started as root, and gave the data to the user that this one starts
         // as.
-        let users = self.users_above_root(STORED_BLOCK).with(self.own, self.block, 1).with(0, 0, SYSTEM_IDS);
+        let users = self
+            .users_above_root(STORED_BLOCK)
+            .with(self.own, self.block, 1)
+            .with(0, 0, SYSTEM_IDS);
         user_namespace::create(&users, &usual, 0)
     }
 

@@ -74,7 +74,8 @@ impl WritableLayer {
     /// Whether the layer has reached its limit on bytes or on files.
     pub fn is_full(&self) -> bool {
         fstatvfs(&self.root).is_ok_and(|space| {
-            space.files_available() == 0 || space.blocks_available() * space.fragment_size() < FULL_BELOW_BYTES
+            space.files_available() == 0
+                || space.blocks_available() * space.fragment_size() < FULL_BELOW_BYTES
         })
     }
 

@@ -40,13 +40,13 @@ mod inherited;
 mod init;
 mod input;
 mod layer;
-mod root_parts;
 mod oci;
 mod output;
 mod private_root;
 mod process;
 mod reap;
 mod record;
+mod root_parts;
 mod secrets;
 mod spec;
 mod supervise;
@@ -75,8 +75,10 @@ pub use self::{
     child::DEFAULT_PATH,
     credentials::is_capability,
     filters::is_system_call,
+    image_users::IMAGE_IDS,
     inherited::ENVIRONMENT,
-    input::INPUT_FILE,image_users::IMAGE_IDS, layer::WritableLayer,
+    input::INPUT_FILE,
+    layer::WritableLayer,
     reap::{ReapError, reap},
     record::{
         CHILD_PID_FILE, EXIT_FILE, ExitRecord, Failure, Outcome, ProcessRef, RecordError,
@@ -84,8 +86,8 @@ pub use self::{
     },
     secrets::{SECRETS_FOLDER, ShimSecrets},
     spec::{
-        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, PrivateNetwork, ProcessSpec, SPEC_FILE,
-        ServiceImage, ShimSpec, SpecError, StopPolicy,
+        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, PrivateNetwork,
+        ProcessSpec, SPEC_FILE, ServiceImage, ShimSpec, SpecError, StopPolicy,
     },
 };
 use swell_system::error_chain::chain;
@@ -196,7 +198,7 @@ fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
     prctl::set_child_subreaper(true).map_err(ShimError::Detach)?;
     unistd::chdir("/").map_err(ShimError::Detach)?;
     supervise::block_signals().map_err(ShimError::Detach)?;
-process::enter_network(&dir).map_err(ShimError::Network)?;
+    process::enter_network(&dir).map_err(ShimError::Network)?;
     record::reserve(&dir)?;
     swell_system::crash::point("shim::before_pid");
     record::write_process(&dir.join(SHIM_PID_FILE), unistd::getpid())?;

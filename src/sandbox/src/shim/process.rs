@@ -3,21 +3,29 @@
 
 use std::{
     convert::Infallible,
-fs::{self, File}, io, os::unix::fs::MetadataExt,
+    fs::{self, File},
+    io,
+    os::unix::fs::MetadataExt,
     path::Path,
     time::{Duration, Instant},
 };
 
 use nix::{
     errno::Errno,
-    sched::{CloneFlags, setns, unshare},sys::wait::{WaitStatus, waitpid}, unistd::{ForkResult, fork},
+    sched::{CloneFlags, setns, unshare},
+    sys::wait::{WaitStatus, waitpid},
+    unistd::{ForkResult, fork},
 };
 
 use super::{
     child::{self, Child},
     credentials::Credentials,
     filters::{self, Binding},
-private_root::NewRoot,init::{Init, NewNamespace}, layer, root_parts::RootParts,    record::{CHILD_PID_FILE, Failure, read_process},
+    init::{Init, NewNamespace},
+    layer,
+    private_root::NewRoot,
+    record::{CHILD_PID_FILE, Failure, read_process},
+    root_parts::RootParts,
     secrets::{SECRETS_FOLDER, ShimSecrets, variables_in, with_variables},
     spec::{Isolation, ProcessSpec, ShimSpec},
 };
@@ -60,20 +68,36 @@ pub(super) fn start(
     let env =
         with_variables(child::environment(spec, &credentials.variables()), secrets.env.clone());
 
-    let parts = RootParts::create(dir, process, credentials.identity()).map_err(unsupported("create its writable layer and its user namespace"))?;
-let namespace = NewNamespace::begin().map_err(unsupported("create its process namespace"))?;
-let init = match &namespace {
-    Some(namespace) if spec.command[0] != OWN_INIT => Some(Init::start(namespace).map_err(unsupported("start its first process"))?),
-    _ => None,
-};
+    let parts = RootParts::create(dir, process, credentials.identity())
+        .map_err(unsupported("create its writable layer and its user namespace"))?;
+    let namespace = NewNamespace::begin().map_err(unsupported("create its process namespace"))?;
+    let init = match &namespace {
+        Some(namespace) if spec.command[0] != OWN_INIT => {
+            Some(Init::start(namespace).map_err(unsupported("start its first process"))?)
+        }
+        _ => None,
+    };
 
-let child = child::start(dir, spec, &env, namespace, || {
+    let child = child::start(dir, spec, &env, namespace, || {
         cgroup.join().map_err(|error| error.to_string())?;
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC)
             .map_err(|errno| format!("making namespaces: {errno}"))?;
-        NewRoot { scratch: dir, cwd: &spec.cwd, process, parts: &parts, own: credentials.identity() }.enter(secrets)
-            .map_err(|error| error.to_string())?;
-        confine(spec, process, &credentials, parts.image_ids.as_ref(), Binding::Ports(&process.ports))
+        NewRoot {
+            scratch: dir,
+            cwd: &spec.cwd,
+            process,
+            parts: &parts,
+            own: credentials.identity(),
+        }
+        .enter(secrets)
+        .map_err(|error| error.to_string())?;
+        confine(
+            spec,
+            process,
+            &credentials,
+            parts.image_ids.as_ref(),
+            Binding::Ports(&process.ports),
+        )
     })?;
 
     File::create(dir.join(CONFINED_FILE)).map_err(|error| Failure {
@@ -81,12 +105,18 @@ let child = child::start(dir, spec, &env, namespace, || {
         why: error.to_string(),
         way_out: "check that the disk is not full".to_owned(),
     })?;
-if let Some(layer) = parts.layer { layer::publish(dir, layer); }
-Ok(Child { init, ..child })
+    if let Some(layer) = parts.layer {
+        layer::publish(dir, layer);
+    }
+    Ok(Child { init, ..child })
 }
 
 fn unsupported(what: &str) -> impl FnOnce(io::Error) -> Failure {
-    move |error| Failure { what: what.to_owned(), why: error.to_string(), way_out: "`swell doctor` on the target says what that machine allows".to_owned() }
+    move |error| Failure {
+        what: what.to_owned(),
+        why: error.to_string(),
+        way_out: "`swell doctor` on the target says what that machine allows".to_owned(),
+    }
 }
 
 /// Turns this process into `spec.command`, in the control group and the namespaces of the instance
@@ -108,13 +138,18 @@ pub(super) fn join(
 
     let instance =
         read_process(dir, CHILD_PID_FILE).map_err(|error| error.to_string())?.ok_or(GONE)?;
-let open = |kind| other_namespace(instance.pid, kind).map_err(|error| format!("{GONE}: {error}"));
-let not_joined = |errno| format!("joining the instance: {errno}");
-let users = open("user")?;
-let namespaces = [(open("net")?, CloneFlags::CLONE_NEWNET), (open("ipc")?, CloneFlags::CLONE_NEWIPC), (open("mnt")?, CloneFlags::CLONE_NEWNS)];
-if let Some(processes) = open("pid")? {
-    continue_in(&processes).map_err(not_joined)?;
-}
+    let open =
+        |kind| other_namespace(instance.pid, kind).map_err(|error| format!("{GONE}: {error}"));
+    let not_joined = |errno| format!("joining the instance: {errno}");
+    let users = open("user")?;
+    let namespaces = [
+        (open("net")?, CloneFlags::CLONE_NEWNET),
+        (open("ipc")?, CloneFlags::CLONE_NEWIPC),
+        (open("mnt")?, CloneFlags::CLONE_NEWNS),
+    ];
+    if let Some(processes) = open("pid")? {
+        continue_in(&processes).map_err(not_joined)?;
+    }
     Cgroup::new(&spec.cgroup)
         .and_then(|cgroup| cgroup.join())
         .map_err(|error| error.to_string())?;
@@ -165,7 +200,8 @@ fn confine(
     spec: &ShimSpec,
     process: &ProcessSpec,
     credentials: &Credentials,
-users: Option<&File>, on_host: Binding<'_>,
+    users: Option<&File>,
+    on_host: Binding<'_>,
 ) -> Result<(), String> {
     // A descriptor that the agent inherited may lead out of the instance's root. SAFETY: plain
     // numbers, as close_range(2) documents; nothing is closed before the command is executed.
@@ -173,10 +209,10 @@ users: Option<&File>, on_host: Binding<'_>,
         unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
     Errno::result(marked).map_err(|errno| format!("closing descriptors: {errno}"))?;
     child::limit_open_files(spec.limits.nofile)?;
-credentials.share_output().map_err(|errno| format!("sharing the output: {errno}"))?;
-credentials.enter(users).map_err(|errno| format!("entering the user namespace: {errno}"))?;
+    credentials.share_output().map_err(|errno| format!("sharing the output: {errno}"))?;
+    credentials.enter(users).map_err(|errno| format!("entering the user namespace: {errno}"))?;
 
-let binding = if process.network.is_some() { Binding::Anything } else { on_host };
+    let binding = if process.network.is_some() { Binding::Anything } else { on_host };
     filters::install(&process.syscalls, binding)?;
     credentials.assume()
 }

@@ -97,7 +97,8 @@ impl ShimSecrets {
                 return Err(io::Error::other(format!("`{name}` is not the name of a secret")));
             }
             let mut file = create(name)?;
-            file.write_all(value)?;file.set_permissions(Permissions::from_mode(mode))?;
+            file.write_all(value)?;
+            file.set_permissions(Permissions::from_mode(mode))?;
             fchown(file, Some(owner), None)?;
         }
 

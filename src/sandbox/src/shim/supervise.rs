@@ -25,7 +25,8 @@ use super::{
     bare,
     child::{Child, reap_ended},
     container,
-init::Init,    output::Output,
+    init::Init,
+    output::Output,
     process, reap,
     record::{ExitRecord, Failure, Outcome, now},
     secrets::ShimSecrets,
@@ -148,7 +149,7 @@ struct Supervisor<'a> {
     cgroup: Option<Cgroup>,
     output: Output,
     pid: Pid,
-init: Option<Init>,
+    init: Option<Init>,
     pipes: Vec<(OwnedFd, Stream)>,
     kill_at: Option<Instant>,
     time_limit_at: Option<Instant>,
@@ -178,7 +179,8 @@ impl<'a> Supervisor<'a> {
             spec,
             cgroup,
             output,
-            pid: child.pid,init: child.init,
+            pid: child.pid,
+            init: child.init,
             pipes,
             kill_at: None,
             time_limit_at: spec
@@ -201,7 +203,8 @@ impl<'a> Supervisor<'a> {
             let waits = has_children
                 && self.stopped
                 && self.stops_orphans()
-                && self.kill_at.is_some_and(|at| now < at) && (self.init.is_none() || !self.reaped || self.signal_children());
+                && self.kill_at.is_some_and(|at| now < at)
+                && (self.init.is_none() || !self.reaped || self.signal_children());
             if let Some(outcome) = self.ended.take_if(|_| !waits) {
                 return outcome;
             }
@@ -225,7 +228,8 @@ impl<'a> Supervisor<'a> {
 
             let limit = if self.timed_out { None } else { self.time_limit_at };
             let orphans_at = self.reaped.then(|| now + ORPHANS_EVERY);
-let wake_at = [self.kill_at, limit, orphans_at, self.output.due_at()].into_iter().flatten().min();
+            let wake_at =
+                [self.kill_at, limit, orphans_at, self.output.due_at()].into_iter().flatten().min();
             self.wait_for_event(signals, wake_at.map(|at| at.saturating_duration_since(now)));
             self.handle_signals(signals);
         }
@@ -296,7 +300,9 @@ let wake_at = [self.kill_at, limit, orphans_at, self.output.due_at()].into_iter(
                     let timeout_at = now.checked_add(self.spec.stop.timeout.as_duration());
                     self.kill_at = [self.kill_at, timeout_at].into_iter().flatten().min();
                 }
-                Ok(Signal::SIGCHLD) if self.stopped => { self.signal_children(); }
+                Ok(Signal::SIGCHLD) if self.stopped => {
+                    self.signal_children();
+                }
                 Ok(Signal::SIGUSR1) => {
                     self.stopped = true;
                     self.kill_at = Some(now);
@@ -319,17 +325,17 @@ let wake_at = [self.kill_at, limit, orphans_at, self.output.due_at()].into_iter(
         // The signal was validated when the spec was read.
         let signal = self.spec.stop.signal().unwrap_or(Signal::SIGTERM);
         let command = (!self.reaped).then_some(self.pid);
-let reaper = self.init.as_ref().map_or_else(Pid::this, |init| init.pid);
-let orphans = if self.stops_orphans() { bare::children_of(reaper) } else { Vec::new() };
-let has_orphans = !orphans.is_empty();
-// The kernel reuses a pid only after all others. SIGCONT is needed because a
+        let reaper = self.init.as_ref().map_or_else(Pid::this, |init| init.pid);
+        let orphans = if self.stops_orphans() { bare::children_of(reaper) } else { Vec::new() };
+        let has_orphans = !orphans.is_empty();
+        // The kernel reuses a pid only after all others. SIGCONT is needed because a
         // stopped process handles the signal only when it continues.
         for pid in command.into_iter().chain(orphans).filter(|pid| self.signaled.insert(*pid)) {
             if let Err(errno) = kill(pid, signal).and_then(|()| kill(pid, Signal::SIGCONT)) {
                 tracing::warn!(%errno, %signal, "failed to signal the command");
             }
         }
-has_orphans
+        has_orphans
     }
 
     /// Reaps every child that has exited: the command, and orphans that the shim inherited as

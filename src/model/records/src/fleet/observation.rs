@@ -15,7 +15,10 @@ use swell_values::{
 };
 use utoipa::ToSchema;
 
-use crate::{condition::ConditionKind, tables::{Key, ReadTables, Record, Scan, Table, TablesError}};
+use crate::{
+    condition::ConditionKind,
+    tables::{Key, ReadTables, Record, Scan, Table, TablesError},
+};
 
 /// Progress of a target with the release that it should run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
@@ -142,7 +145,9 @@ impl InstanceWarning {
 
     fn is_bounded(&self) -> bool {
         match self {
-            Self::DisposableDatabase(path) | Self::DisposableVolume(path) => path.len() <= Self::PATH_BYTES_MAX,
+            Self::DisposableDatabase(path) | Self::DisposableVolume(path) => {
+                path.len() <= Self::PATH_BYTES_MAX
+            }
             Self::LayerFull | Self::NoProcessNamespace => true,
         }
     }
@@ -259,7 +264,10 @@ impl Report {
         self.failure = self.failure.map(TargetFailure::bounded);
         self.instances.retain(|instance| instance.environment == self.environment);
         self.instances.truncate(INSTANCES_MAX);
-for instance in &mut self.instances { instance.warnings.retain(InstanceWarning::is_bounded); instance.warnings.truncate(InstanceWarning::KINDS); }
+        for instance in &mut self.instances {
+            instance.warnings.retain(InstanceWarning::is_bounded);
+            instance.warnings.truncate(InstanceWarning::KINDS);
+        }
         self
     }
 

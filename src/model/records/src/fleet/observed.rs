@@ -12,9 +12,10 @@ use super::{
     chunk_values::ChunkValues,
     observation::{AssignedBy, InstanceState, Observation, Progress, Report},
 };
-use crate::{condition::ConditionKind, tables::{
-    Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key,
-}};
+use crate::{
+    condition::ConditionKind,
+    tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
+};
 
 /// Last reports of the targets of one chunk on one deployment. Derived from their [`Observation`]s.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -80,7 +81,8 @@ impl ObservedTargets {
             warm: TargetChunk::default(),
             restarts: BTreeMap::new(),
             answered_restarts: ChunkValues::default(),
-            instances: BTreeMap::new(),warned: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            warned: BTreeMap::new(),
         }))
     }
 
@@ -91,7 +93,8 @@ impl ObservedTargets {
         is_changed |= self.serving.set(target, report.is_some_and(|report| report.serving));
         is_changed |=
             self.failing.set(target, report.is_some_and(|report| report.progress.is_failing()));
-        is_changed |= self.set_instances(target, report);is_changed |= self.set_warned(target, report);
+        is_changed |= self.set_instances(target, report);
+        is_changed |= self.set_warned(target, report);
         is_changed |= self.warm.set(target, report.is_some_and(is_warm));
         is_changed |= self.releases.replace(target, report.map(|report| &report.release));
 

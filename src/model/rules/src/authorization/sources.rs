@@ -187,7 +187,9 @@ impl<T: ReadTables> Proposer<'_, T> {
     }
 
     fn manages_secret(&self, id: &SecretId, environment: Option<&EnvironmentName>) -> Checked {
-        let Some(pipeline) = &id.pipeline else { return self.may(Permission::ManageSecrets, &Resource::Site); };
+        let Some(pipeline) = &id.pipeline else {
+            return self.may(Permission::ManageSecrets, &Resource::Site);
+        };
         match environment {
             Some(environment) => self.may_in(Permission::ManageSecrets, environment, pipeline)?,
             None => self.may_on(Permission::ManageSecrets, pipeline)?,

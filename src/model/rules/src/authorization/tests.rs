@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use swell_records::{secret::SecretAction, 
+use swell_records::{
     command::Action,
     domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site},
     fleet::EnvironmentAction,
@@ -14,6 +14,7 @@ use swell_records::{secret::SecretAction,
     repository::RepositoryAction,
     restore::{HeldRelease, Inventory, RestoreAction},
     rollout::{Purpose, RolloutAction},
+    secret::SecretAction,
     tables::key,
     team::{Allowance, Grant, Owned, Scope, TeamAction, TeamRole},
     token::{self, Token, TokenAction},

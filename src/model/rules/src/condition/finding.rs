@@ -1,10 +1,11 @@
 //! A condition as the rules find it: with a typed cause, and without words.
 
-use swell_records::{fleet::observation::InstanceWarning, 
+use swell_records::{
     certificate::HostName,
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
     failing_requests::FailingRequests,
+    fleet::observation::InstanceWarning,
     rollout::{PastRollout, TargetSample, watch::HoldCause},
     server::ServerInfo,
 };
@@ -56,7 +57,12 @@ pub enum Cause {
     TargetsUnreachable(TargetSample),
     DiskFull(TargetSample),
     /// A warning of an instance on the first of `targets`.
-    Instance { deployment: DeploymentId, service: ServiceName, warning: InstanceWarning, targets: TargetSample },
+    Instance {
+        deployment: DeploymentId,
+        service: ServiceName,
+        warning: InstanceWarning,
+        targets: TargetSample,
+    },
     IsolationReduced(TargetSample),
     Server {
         id: u64,

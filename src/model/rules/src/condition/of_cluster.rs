@@ -120,14 +120,19 @@ fn of_fleet<T: ReadTables>(tables: &T) -> Result<Vec<Finding>, TablesError> {
 
     let mut found = Vec::new();
     let mut restricted = RoaringBitmap::new();
-for deployment in &deployments {
+    for deployment in &deployments {
         let health = DeploymentHealth::of(tables, deployment, &connected)?;
-        missed |= health.targets(TargetHealth::Unreachable) & &away;if let Some(targets) = health.warned.get(&ConditionKind::IsolationReduced) { restricted |= targets; }
+        missed |= health.targets(TargetHealth::Unreachable) & &away;
+        if let Some(targets) = health.warned.get(&ConditionKind::IsolationReduced) {
+            restricted |= targets;
+        }
         found.extend(of_deployments::find(tables, deployment, &health)?);
     }
 
     let kind = ConditionKind::TargetsUnreachable;
-    found.extend(of_targets(tables, &missed, kind, Cause::TargetsUnreachable)?);let kind = ConditionKind::IsolationReduced; found.extend(of_targets(tables, &restricted, kind, Cause::IsolationReduced)?);
+    found.extend(of_targets(tables, &missed, kind, Cause::TargetsUnreachable)?);
+    let kind = ConditionKind::IsolationReduced;
+    found.extend(of_targets(tables, &restricted, kind, Cause::IsolationReduced)?);
     Ok(found)
 }
 

@@ -1,7 +1,8 @@
 //! Finds the conditions of a deployment in its health.
 
-use swell_records::{fleet::observation::{Observation, observation_key}, 
+use swell_records::{
     condition::ConditionKind,
+    fleet::observation::{Observation, observation_key},
     health::TargetHealth,
     rollout::{Deployment, RolloutState, TargetSample, watch::RecheckStage},
     tables::{ReadTables, TablesError},
@@ -22,7 +23,10 @@ pub(super) fn find<T: ReadTables>(
 ) -> Result<Vec<Finding>, TablesError> {
     let id = deployment.id();
     let mut found = Vec::from_iter(failed_first_deploy(deployment));
-    found.extend(held_traffic(deployment));for kind in [ConditionKind::DataAtRisk, ConditionKind::LayerFull] { found.extend(warned_instances(tables, deployment, health, kind)?); }
+    found.extend(held_traffic(deployment));
+    for kind in [ConditionKind::DataAtRisk, ConditionKind::LayerFull] {
+        found.extend(warned_instances(tables, deployment, health, kind)?);
+    }
     if let Some(comparison) = Comparison::of(tables, deployment)? {
         let cause = Cause::Detached(comparison);
         found.push(Finding::of_deployment(&id, "restore", ConditionKind::Detached, cause));
@@ -95,15 +99,27 @@ fn failing_instances<T: ReadTables>(
 }
 
 /// The condition of this `kind` that warnings of instances raise. It reads only one report.
-fn warned_instances<T: ReadTables>(tables: &T, deployment: &Deployment, health: &DeploymentHealth, kind: ConditionKind) -> Result<Option<Finding>, TablesError> {
+fn warned_instances<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+    kind: ConditionKind,
+) -> Result<Option<Finding>, TablesError> {
     let id = deployment.id();
     let Some(targets) = health.warned.get(&kind) else { return Ok(None) };
     let Some(first) = targets.min() else { return Ok(None) };
     let seen: Option<Observation> = tables.get(&observation_key(&id, first))?;
     let mut warnings = seen.iter().flat_map(|seen| seen.report.warnings());
-    let Some((service, warning)) = warnings.find(|(_, one)| one.condition() == kind) else { return Ok(None) };
+    let Some((service, warning)) = warnings.find(|(_, one)| one.condition() == kind) else {
+        return Ok(None);
+    };
 
-    let cause = Cause::Instance { deployment: id.clone(), service: service.clone(), warning: warning.clone(), targets: TargetSample::of(tables, targets)? };
+    let cause = Cause::Instance {
+        deployment: id.clone(),
+        service: service.clone(),
+        warning: warning.clone(),
+        targets: TargetSample::of(tables, targets)?,
+    };
     Ok(Some(Finding::of_deployment(&id, kind.name(), kind, cause)))
 }
 

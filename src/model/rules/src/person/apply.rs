@@ -152,7 +152,7 @@ fn remove<T: Tables>(
         crate::team::members::revoke(context, &grant.grantee, &grant.scope, Some(grant.role))?;
     }
 
-crate::protection::apply::remove_person(context, name)?;
+    crate::protection::apply::remove_person(context, name)?;
     context.event(subject.clone(), EventKind::PersonRemoved).why_given(why);
     Ok(subject)
 }

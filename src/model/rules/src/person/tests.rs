@@ -1,14 +1,18 @@
 //! Tests, driven through commands, of whom a token proves after sign-ins and renewals.
 
-use swell_records::{fleet::Environment, protection::{Protection, ProtectionAction}, tables::key, 
+use swell_records::{
+    fleet::Environment,
     person::{Claims, IdentityProvider, Person, PersonAction, RenewalResult},
+    protection::{Protection, ProtectionAction},
     restore::RestoreAction,
+    tables::key,
     token::{BrowserSession, Grant, Token, TokenAction},
 };
-use swell_values::{testing::name, 
+use swell_values::{
     digest::Digest,
     ids::TokenId,
     principal::Role,
+    testing::name,
     units::{Millis, Timestamp},
 };
 

@@ -46,7 +46,8 @@ impl World {
                 state: InstanceState::Serving,
                 restarts: 0,
                 has_data: !wanted.settings.data.is_empty(),
-                fails_probe: false, warnings: Vec::new(),
+                fails_probe: false,
+                warnings: Vec::new(),
             };
             instances.extend(vec![instance; wanted.count as usize]);
         }

@@ -138,12 +138,20 @@ fn waiting<T: Tables>(
 }
 
 /// Takes a person out of all protections, so that the next holder of the name inherits nothing.
-pub(crate) fn remove_person<T: Tables>(context: &mut Context<'_, T>, name: &str) -> Result<(), RuleError> {
+pub(crate) fn remove_person<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &str,
+) -> Result<(), RuleError> {
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         let before = &environment.policy.protection;
         let after = without_person(before, name);
         let subject = Subject::Environment(environment.name.clone());
-        if context.edited(&subject, EventKind::EnvironmentEdited, settings(before), settings(&after)) {
+        if context.edited(
+            &subject,
+            EventKind::EnvironmentEdited,
+            settings(before),
+            settings(&after),
+        ) {
             environment.policy.protection = after;
             environment.revision = context.index;
             context.tables.put(&environment)?;

@@ -75,7 +75,8 @@ fn survey(world: &mut World, target: u32, id: &DeploymentId, release: &str, file
             state: InstanceState::Serving,
             restarts: 0,
             has_data,
-            fails_probe: false, warnings: Vec::new(),
+            fails_probe: false,
+            warnings: Vec::new(),
         });
     }
 

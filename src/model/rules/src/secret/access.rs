@@ -379,12 +379,10 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
                     || coming.contains(&release);
                 let is_outdated = counts && !current.is_some_and(|current| current.is(pin));
                 let stage = Stage::of(tables, &release, environment)?;
-found.push((stage, Usage {
-                    environment: environment.clone(),
-                    release,
-                    version,
-                    is_outdated,
-                }));
+                found.push((
+                    stage,
+                    Usage { environment: environment.clone(), release, version, is_outdated },
+                ));
             }
         }
     }
@@ -402,7 +400,11 @@ struct Stage {
 }
 
 impl Stage {
-    fn of<T: ReadTables>(tables: &T, release: &ReleaseId, name: &EnvironmentName) -> Result<Self, TablesError> {
+    fn of<T: ReadTables>(
+        tables: &T,
+        release: &ReleaseId,
+        name: &EnvironmentName,
+    ) -> Result<Self, TablesError> {
         let environment: Option<Environment> = tables.get(&key(name.as_str()))?;
         let is_protected = environment.is_some_and(|found| found.policy.protection.is_set());
 

@@ -597,7 +597,11 @@ fn rotation_reaches_staging_before_the_environment_that_follows_it() {
     let text = "[service.web]\ncommand = ['web']\nsecrets = { DB = 'db' }\n\
         [deploy.staging]\n[deploy.production]\nfollows = 'staging'\n";
     let (mut world, file) = World::with_fleet(1, text);
-    world.ok(EnvironmentAction::Create { name: name("staging"), selector: [].into(), policy: Default::default() });
+    world.ok(EnvironmentAction::Create {
+        name: name("staging"),
+        selector: [].into(),
+        policy: Default::default(),
+    });
     world.ok(set(None, shop()));
     let release = world.deployed(1, &file);
     world.ok(RolloutAction::Create {

@@ -276,7 +276,8 @@ impl Workload {
             },
             restarts: 0,
             has_data: false,
-            fails_probe: !instance.is_up, warnings: Vec::new(),
+            fails_probe: !instance.is_up,
+            warnings: Vec::new(),
         });
 
         Report {

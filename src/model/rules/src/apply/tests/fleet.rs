@@ -562,7 +562,8 @@ fn report_longer_than_any_agent_sends_is_cut() {
         state: InstanceState::Starting,
         restarts: 0,
         has_data: false,
-        fails_probe: false, warnings: Vec::new(),
+        fails_probe: false,
+        warnings: Vec::new(),
     };
 
     let report = Report {

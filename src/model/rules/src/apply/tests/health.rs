@@ -33,7 +33,8 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
         state: if serving { InstanceState::Serving } else { InstanceState::Unhealthy },
         restarts,
         has_data: false,
-        fails_probe: false, warnings: Vec::new(),
+        fails_probe: false,
+        warnings: Vec::new(),
     };
 
     let failure = Some(TargetFailure {

@@ -40,7 +40,8 @@ fn serve(world: &mut World, target: u32, release: &ReleaseId, environment: &str)
         state: InstanceState::Serving,
         restarts: 0,
         has_data: false,
-        fails_probe: false, warnings: Vec::new(),
+        fails_probe: false,
+        warnings: Vec::new(),
     };
 
     let report = Report {

@@ -401,7 +401,8 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
         state,
         restarts: 0,
         has_data: false,
-        fails_probe: false, warnings: Vec::new(),
+        fails_probe: false,
+        warnings: Vec::new(),
     };
 
     let say = |world: &mut World, target, instances| {

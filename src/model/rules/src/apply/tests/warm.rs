@@ -42,7 +42,8 @@ pub(super) fn report_old(deploy: &mut SecondDeploy, target: u32, state: Instance
         state,
         restarts: 0,
         has_data: false,
-        fails_probe: false, warnings: Vec::new(),
+        fails_probe: false,
+        warnings: Vec::new(),
     };
 
     let report = Report {
