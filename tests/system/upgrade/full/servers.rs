@@ -101,6 +101,7 @@ fn survivor_of_the_first_version_is_recovered() {
     servers.install(SWELL.into());
     assert_ends(offline(&servers, 2, "cluster recover --yes"), 0, "is the only one of generation");
     servers.upgrade(2);
+    servers.resume_access(2);
     assert_has(&servers, 2, &["unapplied"]);
     run(&servers.at(2), "audit verify");
 }
