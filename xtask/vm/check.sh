@@ -70,7 +70,7 @@ check_install() {
     swell env create production --select tier=web
     join runner 'build_pids_max = 32'
     join agent 'address = "10.0.0.1"\nlabel = { tier = "web" }' --label tier=web
-    join gateway 'listen = ["0.0.0.0:80"]\nhost = { "hello.example.com" = "hello/production/web" }' --env production
+    join gateway 'listen = ["0.0.0.0:80"]\nenv = ["production"]\nhost = { "hello.example.com" = "hello/production/web" }' --env production
 
     hash=$(swell cluster ca show | grep -o 'sha256:[0-9a-f]*')
     token=$(swell token create ada --role developer)
