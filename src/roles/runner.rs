@@ -29,9 +29,6 @@ use super::{
 const LOCK_WITHIN: Duration = Duration::from_secs(3);
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
-/// The memory that a build asks for if its pipeline file names none.
-const DEFAULT_BUILD_MEMORY: ByteSize = ByteSize(2 << 30);
-
 /// Options of a runner.
 pub struct Options {
     /// Directory for attempts and git mirrors. Only one runner at a time may use it.
@@ -81,7 +78,6 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         fetch_timeout: FETCH_TIMEOUT,
     };
 
-    let resources = offered(resources, default_capacity());
     let is_once = machine.is_once();
     let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else {
         return Ok(());
@@ -134,13 +130,4 @@ async fn probe_isolation(allow_unisolated: bool) -> Result<isolation::Level> {
 pub fn default_capacity() -> Resources {
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u32;
     Resources { cpu_millis: cpus * 1000, memory: ByteSize(memory() / 4 * 3) }
-}
-
-/// The capacity that the scheduler is told. A small machine with the `default` memory offers enough
-/// for one ordinary build, which would otherwise wait forever. Its caps still limit that build.
-fn offered(capacity: Resources, default: Resources) -> Resources {
-    if capacity.memory != default.memory {
-        return capacity;
-    }
-    Resources { memory: capacity.memory.max(DEFAULT_BUILD_MEMORY), ..capacity }
 }

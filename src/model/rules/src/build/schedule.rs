@@ -156,6 +156,7 @@ impl SchedulerInput {
         // Combinations of labels and size for which no runner has capacity. Free resources only
         // shrink during this loop, so the same holds for later builds.
         let mut without_capacity = BTreeSet::new();
+        let mut largest_by_labels = BTreeMap::new();
         while let Some((_, mut waiting)) = queues.pop_first() {
             let Some((priority, queued)) = waiting.builds.pop_front() else { continue };
             let pipeline = waiting.pipeline;
@@ -164,11 +165,12 @@ impl SchedulerInput {
             // one.
             let reserves =
                 !waiting.has_reserved && (priority == Priority::Hotfix || self.is_overdue(queued));
-            let asked = (
-                &pipeline.scheduling.runner_labels,
-                queued.resources.cpu_millis,
-                queued.resources.memory,
-            );
+            let labels = &pipeline.scheduling.runner_labels;
+            let largest = *largest_by_labels
+                .entry(labels)
+                .or_insert_with(|| largest_selected(&free, pipeline));
+            let needed = fitted(queued.resources, largest);
+            let asked = (labels, needed.cpu_millis, needed.memory);
             let is_plain = !reserves && queued.avoided.is_none();
 
             // Most builds in a long queue wait for their pipeline's concurrency or for capacity.
@@ -178,7 +180,7 @@ impl SchedulerInput {
             } else if is_plain && without_capacity.contains(&asked) {
                 Err(BuildWait::Busy { ahead })
             } else {
-                place(&mut free, pipeline, queued, reserves, ahead)
+                place(&mut free, pipeline, queued, needed, reserves, ahead)
             };
 
             if is_plain && matches!(placed, Err(BuildWait::Busy { .. })) {
@@ -200,7 +202,7 @@ impl SchedulerInput {
                         ahead += 1;
                     }
                     if running + (waiting.demand.len() as u32) < pipeline.concurrency {
-                        waiting.demand.push((pipeline.name.clone(), queued.resources));
+                        waiting.demand.push((pipeline.name.clone(), needed));
                     }
                     schedule.waits.insert(queued.build, wait);
                 }
@@ -277,10 +279,10 @@ fn place(
     free: &mut [RunnerCapacity],
     pipeline: &Pipeline,
     queued: &QueuedBuild,
+    asked: Resources,
     reserves: bool,
     ahead: usize,
 ) -> Result<RunnerName, BuildWait> {
-    let asked = queued.resources;
     let suits = |runner: &Runner| {
         runner.resources.holds(asked) && pipeline.scheduling.selects(&runner.labels)
     };
@@ -306,7 +308,7 @@ fn place(
             }
         });
 
-    let Some(best) = best else { return Err(why_none_suits(free, pipeline, asked)) };
+    let Some(best) = best else { return Err(why_none_suits(free, pipeline, queued.resources)) };
     let fits = best.left.holds(asked);
     if fits || reserves {
         best.left = if fits && best.runner.once.is_some() {
@@ -329,15 +331,28 @@ fn place(
     })
 }
 
-fn why_none_suits(runners: &[RunnerCapacity], pipeline: &Pipeline, asked: Resources) -> BuildWait {
+/// What a build needs where no runner is larger than `largest`. A build that asks for at most the
+/// default memory runs with less, because it would otherwise never start on a small machine.
+fn fitted(asked: Resources, largest: Option<Resources>) -> Resources {
+    let Some(largest) = largest else { return asked };
+    if asked.memory > swell_pipeline_file::Build::default().memory {
+        return asked;
+    }
+    Resources { memory: asked.memory.min(largest.memory), ..asked }
+}
+
+/// The highest CPU and the highest memory among the runners that have the pipeline's labels.
+fn largest_selected(runners: &[RunnerCapacity], pipeline: &Pipeline) -> Option<Resources> {
     let selected =
         runners.iter().filter(|capacity| pipeline.scheduling.selects(&capacity.runner.labels));
-    let largest =
-        selected.map(|capacity| capacity.runner.resources).reduce(|one, other| Resources {
-            cpu_millis: one.cpu_millis.max(other.cpu_millis),
-            memory: one.memory.max(other.memory),
-        });
-    match largest {
+    selected.map(|capacity| capacity.runner.resources).reduce(|one, other| Resources {
+        cpu_millis: one.cpu_millis.max(other.cpu_millis),
+        memory: one.memory.max(other.memory),
+    })
+}
+
+fn why_none_suits(runners: &[RunnerCapacity], pipeline: &Pipeline, asked: Resources) -> BuildWait {
+    match largest_selected(runners, pipeline) {
         Some(largest) => BuildWait::TooLarge { asked, largest },
         None if pipeline.scheduling.runner_labels.is_empty() => BuildWait::NoRunner,
         None => BuildWait::Labels { asked: pipeline.scheduling.runner_labels.clone() },

@@ -98,6 +98,27 @@ fn large_build_is_overtaken_until_it_is_overdue() {
 }
 
 #[test]
+fn ordinary_build_runs_alone_on_a_small_runner_unless_a_larger_one_exists() {
+    let with_memory = |runners_gib: &[u64], build_gib: u64| {
+        let mut input = input(9, &vec![4; runners_gib.len()], &[("a", "main", 1, 0); 2]);
+        for (capacity, gib) in input.runners.iter_mut().zip(runners_gib) {
+            capacity.left.memory = ByteSize(gib << 30);
+            Arc::make_mut(&mut capacity.runner).resources = capacity.left;
+        }
+        for queued in &mut input.queue {
+            queued.resources.memory = ByteSize(build_gib << 30);
+        }
+        input
+    };
+
+    let small = with_memory(&[1], 2);
+    assert_eq!(order(&small), [0]);
+    assert_eq!(Vec::from_iter(advise_pools(&small).into_values()), [PoolAdvice::Grow(2)]);
+    assert_eq!(with_memory(&[1, 2], 2).schedule().assign, [(BuildId(0), name("r1"))]);
+    assert_eq!(with_memory(&[1], 3).schedule().waits[&BuildId(0)].code(), "too-large");
+}
+
+#[test]
 fn each_pipeline_has_resources_kept_free_for_one_overdue_build() {
     for (second, assigned) in [("a", vec![2_u64]), ("b", vec![])] {
         let mut input = input(
