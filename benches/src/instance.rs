@@ -20,7 +20,7 @@ const ROUNDS: usize = 5;
 /// By default podman raises these limits, which not every machine allows.
 const PODMAN_LIMITS: &str = "--ulimit=nofile=1024 --ulimit=nproc=1024";
 
-const MAKE_IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/images/make.sh");
+pub const MAKE_IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/images/make.sh");
 
 /// Starts nginx on the port `$1`. It answers with the machine's uptime at its start.
 const SERVE: &str = r#"
@@ -146,7 +146,8 @@ fn uptime_ms(text: &str) -> Result<f64> {
     Ok(seconds * 1000.0)
 }
 
-fn output(command: &mut Command) -> Result<String> {
+/// Runs a program, which must succeed, and returns what it printed.
+pub fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("failed to run {command:?}"))?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())

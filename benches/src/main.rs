@@ -15,6 +15,7 @@ mod cluster;
 mod container;
 mod dev;
 mod distribution;
+mod dockerfile;
 mod etcd;
 mod failover;
 mod flags;
@@ -25,7 +26,9 @@ mod history;
 mod instance;
 mod process;
 mod projects;
+mod push;
 mod report;
+mod repository;
 mod restore;
 mod sample;
 mod server;
@@ -48,7 +51,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// The name and the description of each benchmark.
-const BENCHES: [(&str, &str); 18] = [
+const BENCHES: [(&str, &str); 20] = [
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
     (
@@ -65,6 +68,7 @@ const BENCHES: [(&str, &str); 18] = [
         "distribution",
         "50 MB, and then a changed line, to 40 agents on shaped links, beside the bound, aria2 and the origin alone; 50,000 in the simulator",
     ),
+    ("dockerfile", "a cold build, an unchanged one and a changed line, beside buildah"),
     ("failover", "from the end of a leader to the next write, beside etcd; a planned transfer"),
     ("fleet", "a server with 17,000 agents: memory, processor time, rollouts, rollback, restart"),
     (
@@ -81,6 +85,7 @@ const BENCHES: [(&str, &str); 18] = [
         "projects",
         "six real projects, built twice with one index in reach, and deployed; PROJECTS=c,java selects",
     ),
+    ("push", "from `git push` of one line of the Django example to its first user, by stage"),
     ("restore", "1 GiB of state into a backup, and from there to a server that is ready"),
     ("start", "from a push to the first command of its build, beside git and runc"),
     ("writes", "durable commands a second, beside etcd"),
@@ -205,6 +210,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "flags" => flags::run(setup, Report::new("flags")).await,
         "container" => container::run(setup, Report::new("container")).await,
         "distribution" => distribution::run(setup, Report::new("distribution")).await,
+        "dockerfile" => dockerfile::run(setup, Report::new("dockerfile")).await,
         "failover" => failover::run(setup, Report::new("failover")).await,
         "fleet" => fleet::run(setup, Report::new("fleet")).await,
         "fleet3" => fleet::three_servers::run(setup, Report::new("fleet3")).await,
@@ -212,6 +218,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "history" => history::run(setup, Report::new("history")).await,
         "instance" => instance::run(setup, Report::new("instance")).await,
         "projects" => projects::run(setup, Report::new("projects")).await,
+        "push" => push::run(setup, Report::new("push")).await,
         "restore" => restore::run(setup, Report::new("restore")).await,
         "start" => start::run(setup, Report::new("start")).await,
         "writes" => writes::run(setup, Report::new("writes"), 1).await,

@@ -257,7 +257,7 @@ fn received(attempt: &Value) -> Result<f64> {
 
 /// Waits until the build or rollout that follows `before` earlier ones of the pipeline has ended,
 /// and returns it.
-async fn ended(api: &Api, collection: &str, pipeline: &str, before: usize) -> Result<Value> {
+pub async fn ended(api: &Api, collection: &str, pipeline: &str, before: usize) -> Result<Value> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         let page = api.get(&format!("/v1/{collection}?pipeline={pipeline}")).await?;

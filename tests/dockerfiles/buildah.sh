@@ -1,9 +1,11 @@
 #!/bin/bash
 # Usage: buildah.sh STORE build BASE_LAYOUT CONTEXT OPTION...
 #        buildah.sh STORE read LAYOUT
+#        buildah.sh STORE cached BASE_LAYOUT CONTEXT
 #
 # Builds the Dockerfile in CONTEXT with buildah, or reads an image that another builder made. Then
 # prints the image's configuration and files, one fact on each line. STORE is a scratch directory.
+# `cached` is for benchmarks: it only builds, on overlay and with cached layers.
 set -euo pipefail
 shopt -s inherit_errexit
 umask 022
@@ -27,8 +29,13 @@ printf '[engine]\nhelper_binaries_dir = ["%s"]\n' "$store" > "$store/containers.
 touch "$store/registries.conf"
 export CONTAINERS_CONF=$store/containers.conf CONTAINERS_REGISTRIES_CONF=$store/registries.conf
 
+storage=(--storage-driver vfs)
+if [ "$2" = cached ]; then
+    storage=(--storage-driver overlay --storage-opt overlay.skip_mount_home=true)
+fi
+
 buildah() {
-    command "$program" --root "$store/root" --runroot "$store/run" --storage-driver vfs "$@"
+    command "$program" --root "$store/root" --runroot "$store/run" "${storage[@]}" "$@"
 }
 
 pull() {
@@ -73,7 +80,10 @@ print_configuration() {
             | if .key == "Env" then "Env \(.value[])" else "\(.key) \(.value | tojson)" end'
 }
 
-if [ "$2" = build ]; then
+if [ "$2" = cached ]; then
+    build "${@:3}" --layers
+    exit
+elif [ "$2" = build ]; then
     image=$(build "${@:3}")
 else
     image=$(pull "$3")
