@@ -24,8 +24,8 @@ pub trait View {
     /// The text of a file of the repository. The file may be one that git ignores.
     fn read(&self, path: &str) -> Option<String>;
 
-    /// What a command that prints a tool's version prints on this machine. None if a build here
-    /// would not find the tool.
+    /// What a command that prints a tool's version prints on the cluster's machines. None if a
+    /// build would not find the tool, or if that is unknown.
     fn version(&self, command: &[&str]) -> Option<String>;
 }
 

@@ -194,7 +194,21 @@ pub fn read_by(code: &str) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = captures(READS, code).into_iter().chain(fields).collect();
     let unpacked = captures(r"\{([^{}]*)\} *= *process\.env\b", code).join(",");
     names.extend(captures(r"(?:^|,)\s*([A-Z][A-Z0-9_]+)\b", &unpacked));
+    names.extend(keys_of_schemas(code));
     names.retain(|name| !matches(NOT_OURS, name) && name != "DJANGO_SETTINGS_MODULE");
+    names
+}
+
+/// The variables that JavaScript reads through a schema or a table, and not one by one.
+fn keys_of_schemas(code: &str) -> Vec<String> {
+    if !matches(r"process\.env(\[[a-z]|\s*[,)])", code) {
+        return Vec::new();
+    }
+    let key = r"^\s*([A-Z][A-Z0-9_]+): *";
+    let mut names = captures(key, code);
+    // Other keys in capitals may be mere constants.
+    names.retain(|name| is_own_key(name));
+    names.extend(captures(&format!(r"{key}(?:z|[jJ]oi|str|url|num|host)\b"), code));
     names
 }
 

@@ -15,6 +15,8 @@ pub struct Language {
     pub version_files: &'static [&'static str],
     /// The command that prints the version on this machine.
     pub ask: &'static [&'static str],
+    /// A command that shows its package manager, which distributions may ship apart from it.
+    pub installer: Option<&'static [&'static str]>,
     /// The versions that have an image, the preferred one first.
     pub known: &'static [&'static str],
 }
@@ -47,12 +49,19 @@ impl Language {
         if let Some(pin) = self.pinned(project).or(pin) {
             return Some(pin);
         }
-        let own =
-            project.view.version(self.ask).and_then(|said| capture(r"(\d+(?:\.\d+)+)", &said));
+        let own = self.installed(project);
         if own.is_some_and(|own| ranges.iter().all(|range| allows(range, &own))) {
             return None;
         }
         Some(self.best(ranges))
+    }
+
+    /// The version that a build without an image would find, if it could install packages too.
+    fn installed(&self, project: &Project<'_>) -> Option<String> {
+        if let Some(installer) = self.installer {
+            project.view.version(installer)?;
+        }
+        capture(r"(\d+(?:\.\d+)+)", &project.view.version(self.ask)?)
     }
 
     /// The preferred version within `ranges`. For one that is newer than all known ones, it is the

@@ -14,6 +14,7 @@ const GO: Language = Language {
     tool: "go|golang",
     version_files: &[".go-version"],
     ask: &["go", "version"],
+    installer: None,
     known: &["1.25", "1.26"],
 };
 

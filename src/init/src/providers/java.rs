@@ -12,6 +12,7 @@ const JAVA: Language = Language {
     tool: "java",
     version_files: &[".java-version"],
     ask: &["javac", "--version"],
+    installer: None,
     known: &["21", "25", "17", "11", "8"],
 };
 const MANIFESTS: [&str; 5] =

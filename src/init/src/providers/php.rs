@@ -14,6 +14,7 @@ const PHP: Language = Language {
     tool: "php",
     version_files: &[".php-version"],
     ask: &["php", "--version"],
+    installer: None,
     known: &["8.4", "8.3", "8.5", "8.2", "8.1", "8.0", "7.4"],
 };
 const FRONT_PAGES: [&str; 6] = [

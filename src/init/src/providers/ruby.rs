@@ -13,6 +13,7 @@ const RUBY: Language = Language {
     tool: "ruby",
     version_files: &[".ruby-version"],
     ask: &["ruby", "--version"],
+    installer: Some(&["bundle", "--version"]),
     known: &["3.4", "3.3", "3.2", "3.1", "4.0", "3.0", "2.7"],
 };
 

@@ -12,6 +12,7 @@ const RUST: Language = Language {
     tool: "rust",
     version_files: &["rust-toolchain"],
     ask: &["cargo", "--version"],
+    installer: None,
     known: &["1"],
 };
 const WEB_FRAMEWORKS: &str = r"^(axum|actix-web|rocket|warp|poem|salvo|hyper|tiny_http|loco-rs)\b";

@@ -169,3 +169,99 @@ CMD ["node", "app.js"]
         &["\"/app/uploads\"", "\"./uploads\""],
     );
 }
+
+#[test]
+fn language_without_its_package_manager_gets_an_image() {
+    let python = "\n-- requirements.txt\nflask";
+    let node = "\n-- package.json\n{}\n-- index.js";
+    for (files, missing_tool) in [(python, "ensurepip"), (node, "npm")] {
+        assert_has(files, &["with the runner's tools"]);
+        let repository = Repository { missing_tool, ..Repository::of(files) };
+        let report = propose(&repository, &request("")).unwrap().report.to_string();
+        assert!(report.contains("in the image"), "{report}");
+    }
+}
+
+#[test]
+fn tables_of_a_setup_command_are_created_without_that_command() {
+    let files = r#"
+-- requirements.txt
+flask
+-- app.py
+app = Flask(__name__)
+db = SQLAlchemy(app)
+@app.cli.command()
+def reset():
+    db.drop_all()
+    db.create_all()
+"#;
+    assert_has(files, &["create_all()", r#"before = "migrate""#]);
+    assert_lacks(files, "reset");
+    assert_has(&files.replace("SQLAlchemy", "Database"), &["NOTHING CREATES THE TABLES"]);
+}
+
+#[test]
+fn variables_of_a_schema_count_as_read() {
+    let files = r#"
+-- package.json
+{ "dependencies": { "pg": "8" } }
+-- app.js
+const settings = check(process.env, {
+  COOKIE_SECRET: required,
+  DATABASE_URL: z.string(),
+  GREEN: 2,
+});
+"#;
+    assert_has(files, &["secrets.COOKIE_SECRET", "secrets.DATABASE_URL"]);
+    assert_lacks(files, "GREEN");
+}
+
+const DJANGO_AS_GENERATED: &str = r#"
+-- requirements.txt
+django
+-- manage.py
+-- shop/wsgi.py
+-- shop/settings.py
+DEBUG = True
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": BASE / "db.sqlite3"}}
+"#;
+
+#[test]
+fn django_does_not_show_its_code_to_visitors() {
+    assert_has(DJANGO_AS_GENERATED, &["\nDEBUG = False\n"]);
+}
+
+#[test]
+fn compose_names_what_its_django_loses_and_shows() {
+    let compose = r#"-- compose.yaml
+services:
+  web: { build: . }
+  db: { image: "postgres:17" }
+  front: { image: nginx, volumes: ["./front.conf:/etc/nginx/conf.d/front.conf"] }
+-- front.conf
+location / { proxy_pass http://web:8000; }
+location /assets/ {
+  alias /srv/assets/;
+}
+-- Dockerfile
+FROM python:3.13
+COPY . .
+CMD gunicorn shop.wsgi
+"#;
+    let notes = ["NOTHING SERVES /assets/, which", "VISITORS SEE YOUR CODE", "EACH DEPLOY LOSES"];
+    let files = format!("{DJANGO_AS_GENERATED}{compose}");
+    assert_has(&files, &notes);
+    assert_has(&files, &[r#"env.FORWARDED_ALLOW_IPS = "*""#, "accessory.db has no backup"]);
+}
+
+#[test]
+fn secure_session_of_express_needs_to_trust_the_gateway() {
+    let files = r#"
+-- package.json
+{ "dependencies": { "express-session": "1" } }
+-- app.js
+app.use(session({ cookie: { secure: true } }));
+"#;
+    assert_has(files, &["LOGINS FAIL"]);
+    assert_lacks(&format!("{files}app.set('trust proxy', 1)"), "LOGINS");
+}

@@ -11,15 +11,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{Proposal, Request, View, propose};
 
 /// A repository in memory, on a machine with Python 3.11 and Node.js 20.
+#[derive(Default)]
 struct Repository {
     files: BTreeMap<String, String>,
     paths: BTreeSet<String>,
+    missing_tool: &'static str,
 }
 
 impl Repository {
     /// Each file of `text` begins with a line `-- PATH`, or `-- PATH (ignored)`.
     fn of(text: &str) -> Self {
-        let mut repository = Self { files: BTreeMap::new(), paths: BTreeSet::new() };
+        let mut repository = Self::default();
         for part in text.split("\n-- ").skip(1) {
             let (head, content) = part.split_once('\n').unwrap_or((part, ""));
             let path = head.trim_end_matches(" (ignored)");
@@ -42,9 +44,13 @@ impl View for Repository {
     }
 
     fn version(&self, command: &[&str]) -> Option<String> {
+        if command.contains(&self.missing_tool) {
+            return None;
+        }
         match command[0] {
             "python3" => Some("Python 3.11.2".to_owned()),
             "node" => Some("v20.19.0".to_owned()),
+            "npm" => Some("10.8.2".to_owned()),
             _ => None,
         }
     }

@@ -23,7 +23,7 @@ use crate::{
     project::Project,
     secrets::{Source, is_own_key, secrets_in},
     stores::short_name,
-    text::{capture, matches, name_from},
+    text::{capture, captures, matches, name_from},
 };
 
 /// The names that Compose files have.
@@ -39,6 +39,8 @@ const TOOLS: &str = concat!(
 );
 /// Images that contain a language, but no application.
 const LANGUAGES: &str = "^(node|python|ruby|golang|php|rust|maven|gradle|composer|bun|openjdk)$";
+/// Variables with which a framework accepts the hosts and the headers that a gateway sends.
+const FOR_GATEWAY: &str = "HOSTS|^FORWARDED_|^PROTOCOL_HEADER$";
 
 /// Converts the project's Compose file.
 pub(super) fn draft(project: &Project<'_>) -> Outcome {
@@ -241,12 +243,23 @@ fn take_proxies(project: &Project<'_>, entries: &mut Vec<Entry>, draft: &mut Dra
         draft.check("the proxy spoke FastCGI or uwsgi, but the gateway needs an application that serves HTTP");
     }
     if matches(r"^\s*(alias|root|file_server)\b", &proxies.configuration) {
-        draft.check("the proxy served files from disk; the application must now serve them itself");
+        draft.check(files_not_served(&proxies.configuration));
     }
     if matches(r"^\s*(auth_basic|auth_request|deny|basic_?auth)\b", &proxies.configuration) {
         draft.check("THE PROXY RESTRICTED ACCESS, and the gateway does not: protect those paths in the application");
     }
     proxies
+}
+
+/// The note for a proxy whose `configuration` reads files from disk.
+fn files_not_served(configuration: &str) -> String {
+    let location = r"location +(?:\S+ +)?(/[\w./-]*) *\{[^{}]*\b(?:alias|root) ";
+    let paths = captures(location, configuration).join(", ");
+    let files = if paths.is_empty() { "some files" } else { &paths };
+    format!(
+        "NOTHING SERVES {files}, which the proxy read from disk: let the application do that, as \
+         Django does with WhiteNoise and `collectstatic`"
+    )
 }
 
 /// Keeps the services of one build, because a pipeline builds one image. Returns the name of the
@@ -447,8 +460,8 @@ impl Converter<'_> {
                 service.probe.path = path.or(Some(listening::probe_path(&app.code)));
             }
             service.probe.host.clone_from(&app.web.probe.host);
-            let hosts = app.web.env.iter().filter(|(name, _)| name.contains("HOSTS"));
-            for (name, value) in hosts {
+            let for_gateway = app.web.env.iter().filter(|(name, _)| matches(FOR_GATEWAY, name));
+            for (name, value) in for_gateway {
                 if !service.has_variable(name) {
                     service.set(name, value);
                 }
@@ -458,14 +471,16 @@ impl Converter<'_> {
         add_own_keys(draft, image, &app.code);
 
         let service = name_from(main);
-        let mut has_database = self.entries.iter().filter_map(Entry::store).any(|it| it.is_sql());
+        let has_server = self.entries.iter().filter_map(Entry::store).any(|it| it.is_sql());
+        let mut has_database = has_server && !knows_only_sqlite(&app.code);
         if !has_database
             && let Some(main) =
                 draft.services.iter_mut().find(|it| it.name == service && it.data.is_empty())
         {
             has_database = keep_files(&mut app, main);
         }
-        let notes = app.draft.checks.iter().filter(|note| matches("HOSTS|SQLite", note));
+        let notes =
+            app.draft.checks.iter().filter(|note| matches("HOSTS|SQLite|DEBUG|LOGINS", note));
         notes.for_each(|note| draft.check(note));
         if has_database
             && draft.tasks.is_empty()
@@ -479,6 +494,12 @@ impl Converter<'_> {
             draft.check("task.migrate is a guess from the framework; Compose runs no migration");
         }
     }
+}
+
+/// Whether Django's settings leave a database server unused.
+fn knows_only_sqlite(code: &str) -> bool {
+    matches(r#"ENGINE["']: *["']django\.db\.backends\.sqlite3"#, code)
+        && !matches(r"(?i)postgr|postgis|mysql|database_url|env\.db|_ENGINE", code)
 }
 
 /// Generates the keys that `code` signs with. Compose often leaves them to a private `.env`, which

@@ -18,6 +18,7 @@ const NODE: Language = Language {
     tool: "node|nodejs",
     version_files: &[".nvmrc", ".node-version"],
     ask: &["node", "--version"],
+    installer: Some(&["npm", "--version"]),
     known: &["24", "22", "20", "18", "16", "14"],
 };
 
@@ -176,6 +177,14 @@ pub(super) fn habits(app: &mut App<'_>) {
     }
     if app.draft.kind == "SvelteKit" || package.has("@sveltejs/adapter-node") {
         app.web.set("PROTOCOL_HEADER", "x-forwarded-proto");
+    }
+    let has_secure_cookie = matches(r"cookie: *\{[^}]*secure: *[^f ]", &app.code);
+    if package.has("express-session")
+        && has_secure_cookie
+        && !matches("trust proxy|proxy: *true", &app.code)
+    {
+        app.draft
+            .check("LOGINS FAIL behind a gateway, until the code has app.set('trust proxy', 1)");
     }
     if package.has("socket.io") {
         app.web.other.insert("proxy.affinity", "true".to_owned());

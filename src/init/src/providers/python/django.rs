@@ -70,9 +70,9 @@ pub(super) fn describe(app: &mut App<'_>, needed: &mut Vec<&'static str>) -> boo
     if app.depends_on("channels") {
         app.draft.check("service.web.command: Channels needs an ASGI server, such as daphne");
     }
-    turn_off_debug(app, &settings);
 
     let mut overrides = Vec::new();
+    turn_off_debug(app, &settings, &mut overrides);
     allow_hosts(app, &settings, &mut overrides);
     app.keep_database = Some(keep_files);
     if !app.is_scripted() {
@@ -106,7 +106,7 @@ pub(super) fn describe(app: &mut App<'_>, needed: &mut Vec<&'static str>) -> boo
     true
 }
 
-fn turn_off_debug(app: &mut App<'_>, settings: &Settings) {
+fn turn_off_debug(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&str>) {
     let statements = settings.statements("DEBUG");
     match first_read_by(&statements) {
         Some(variable)
@@ -118,7 +118,14 @@ fn turn_off_debug(app: &mut App<'_>, settings: &Settings) {
             app.web.set(&variable, if is_plain { "" } else { off });
         }
         None if matches("^DEBUG *= *True", &statements) && !statements.contains("False") => {
-            app.draft.check("the settings have DEBUG = True, which shows your code to visitors");
+            if !app.is_scripted() {
+                return app.draft.check("VISITORS SEE YOUR CODE: the settings have DEBUG = True");
+            }
+            overrides.push("DEBUG = False");
+            if stores_uploads(app) {
+                app.draft
+                    .check("without DEBUG, Django serves no uploads: add a view for MEDIA_URL");
+            }
         }
         _ => {}
     }

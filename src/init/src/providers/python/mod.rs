@@ -25,11 +25,17 @@ const PYTHON: Language = Language {
     tool: "python",
     version_files: &[".python-version", "runtime.txt"],
     ask: &["python3", "--version"],
+    installer: Some(&["python3", "-m", "ensurepip", "--version"]),
     known: &["3.13", "3.14", "3.12", "3.11", "3.10", "3.9", "3.8"],
 };
 
 /// Makes scripts find their interpreter in `PATH`, because the build's path may not exist later.
 const MAKE_RELOCATABLE: &str = "grep -lI '^#!.*/.venv/bin/python' .venv/bin/* | xargs -r sed -i '1s|.*|#!/usr/bin/env python|'";
+
+/// A script for Flask-SQLAlchemy. Before version 3, the extension's entry only refers to `db`.
+const CREATE_MISSING_TABLES: &str = "import os, flask.cli; \
+    app = flask.cli.ScriptInfo(os.environ['FLASK_APP']).load_app(); app.app_context().push(); \
+    db = app.extensions['sqlalchemy']; getattr(db, 'db', db).create_all()";
 
 /// Installs the project into `.venv`, and serves it with its framework's usual server.
 pub(super) fn draft(project: &Project<'_>) -> Outcome {
@@ -96,6 +102,9 @@ fn describe(app: &mut App<'_>) -> Vec<&'static str> {
         find_migration(app);
     }
     find_workers(app);
+    // Gateways have no fixed address, and their headers tell the scheme and the client. Without
+    // this, gunicorn and uvicorn take HTTPS for HTTP.
+    app.web.set("FORWARDED_ALLOW_IPS", "*");
     if app.depends_on("rq") {
         app.implied.push("RQ_REDIS_URL");
     }
@@ -121,8 +130,7 @@ fn find_server(app: &mut App<'_>) {
     if let Some(object) = object.or_else(|| if is_asgi { find_object(app, &factory) } else { None })
     {
         app.draft.kind = if app.code.contains("FastAPI") { "FastAPI" } else { "ASGI" }.to_owned();
-        // Gateways have no fixed address, and their headers tell the scheme and the client.
-        let options = "--host ${address} --port ${port.http} --forwarded-allow-ips *";
+        let options = "--host ${address} --port ${port.http}";
         app.web.command = words(&format!("uvicorn {options} {object}"));
         return;
     }
@@ -211,6 +219,26 @@ fn find_migration(app: &mut App<'_>) {
     } else if has_versions {
         app.draft
             .check("the project has migrations, but no command for them was found: add a task");
+    } else if app.migration.is_empty() {
+        replace_setup_command(app);
+    }
+}
+
+/// Creates the tables that a person would create with one of Flask's commands. That command itself
+/// is never run, because it may also drop tables or add sample rows.
+fn replace_setup_command(app: &mut App<'_>) {
+    let has_command = matches(r"^\s*@(\w+\.cli|click)\.command", &app.code);
+    if !has_command || !matches(r"\.(create_all|executescript)\(", &app.code) {
+        return;
+    }
+    if app.web.has_variable("FLASK_APP") && app.code.contains("SQLAlchemy(") {
+        app.migration = ["python", "-c", CREATE_MISSING_TABLES].map(str::to_owned).to_vec();
+        app.draft.check("task.migrate creates missing tables, and never changes existing ones");
+    } else {
+        app.draft.check(
+            "NOTHING CREATES THE TABLES: add a task with the project's command for that, and name \
+             it in `before`; remove it after the first deploy, since it may also drop tables",
+        );
     }
 }
 
