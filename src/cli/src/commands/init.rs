@@ -5,11 +5,13 @@ use std::{
     collections::BTreeSet,
     fs,
     io::{Read as _, Write as _},
+    net::UdpSocket,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
 use serde_json::json;
+use swell_client::Url;
 use swell_init::{Report, Request, View};
 
 use crate::{
@@ -57,9 +59,10 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
         ..Request::default()
     };
 
-    let proposal = swell_init::propose(&Checkout::of(root), &request).map_err(|error| {
-        Failure::usage(error.to_string()).hint("choose another kind of project with --from")
-    })?;
+    let proposal = swell_init::propose(&Checkout::of(root, &context.settings.servers()), &request)
+        .map_err(|error| {
+            Failure::usage(error.to_string()).hint("choose another kind of project with --from")
+        })?;
     write(&path, &proposal.text, args.force)?;
 
     let report = proposal.report;
@@ -95,20 +98,22 @@ pub(super) fn write(path: &Path, text: &str, may_overwrite: bool) -> Result<()> 
 pub(super) struct Checkout<'r> {
     root: &'r Path,
     paths: BTreeSet<String>,
+    /// Only then do this machine's tools say anything about those of runners and targets.
+    is_cluster_here: bool,
 }
 
 impl<'r> Checkout<'r> {
-    fn of(root: &'r Path) -> Self {
+    fn of(root: &'r Path, servers: &[Url]) -> Self {
         let listed = git(root, &["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
         let paths: BTreeSet<String> = match listed {
             Some(listed) => listed.split('\0').map(str::to_owned).collect(),
             None => walk(root),
         };
-        Self::with(root, paths)
+        Self::with(root, paths, servers)
     }
 
-    /// The repository at `root`, of which a build sees `paths`.
-    pub(super) fn with(root: &'r Path, mut paths: BTreeSet<String>) -> Self {
+    /// The repository at `root`, of which a build in the cluster of `servers` sees `paths`.
+    pub(super) fn with(root: &'r Path, mut paths: BTreeSet<String>, servers: &[Url]) -> Self {
         // A link must not make an ignored file, such as `.env`, count as a committed one.
         let listed = paths.clone();
         paths.retain(|path| {
@@ -116,7 +121,7 @@ impl<'r> Checkout<'r> {
             let target = real.strip_prefix(root).ok().and_then(Path::to_str);
             real.is_file() && target.is_some_and(|target| listed.contains(target))
         });
-        Self { root, paths }
+        Self { root, paths, is_cluster_here: servers.iter().all(is_this_machine) }
     }
 }
 
@@ -137,10 +142,17 @@ impl View for Checkout<'_> {
     }
 
     fn version(&self, command: &[&str]) -> Option<String> {
+        if !self.is_cluster_here {
+            return None;
+        }
         // Outside the repository, none of its settings can make the tool run other code.
         let (program, arguments) = command.split_first()?;
         output(Command::new(program).args(arguments).env("PATH", BUILD_PATH).current_dir("/"))
     }
+}
+
+fn is_this_machine(server: &Url) -> bool {
+    server.host_str().is_some_and(|host| UdpSocket::bind(format!("{host}:0")).is_ok())
 }
 
 /// The text of a file. PowerShell writes UTF-16, as in `pip freeze > requirements.txt`.
@@ -200,6 +212,16 @@ mod tests {
     }
 
     #[test]
+    fn own_tools_do_not_count_for_a_cluster_elsewhere() {
+        let finds_git = |server: &str| {
+            let checkout = Checkout::with(Path::new("/"), [].into(), &[server.parse().unwrap()]);
+            checkout.version(&["git", "--version"]).is_some()
+        };
+        assert!(finds_git("http://127.0.0.1:7400"));
+        assert!(!finds_git("https://198.51.100.77:7400"));
+    }
+
+    #[test]
     fn links_lead_neither_a_read_nor_a_write_to_the_users_own_files() {
         let folder = tempfile::tempdir().unwrap();
         let home = folder.path().canonicalize().unwrap();
@@ -211,7 +233,7 @@ mod tests {
         symlink("../profile", root.join("swell.toml")).unwrap();
         symlink(".env", root.join(".env.example")).unwrap();
 
-        let checkout = Checkout::of(&root);
+        let checkout = Checkout::of(&root, &[]);
         assert_eq!(Vec::from_iter(checkout.paths()), ["index.html"]);
         assert_eq!(checkout.read("swell.toml"), None);
 

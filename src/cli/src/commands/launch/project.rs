@@ -101,7 +101,11 @@ impl Project<'_> {
 
     /// A build sees only committed files, so no others count.
     fn checkout(&self) -> Result<Checkout<'_>> {
-        Ok(Checkout::with(&self.tree.root, self.tree.committed()?))
+        Ok(Checkout::with(
+            &self.tree.root,
+            self.tree.committed()?,
+            &self.context.settings.servers(),
+        ))
     }
 
     /// Writes the pipeline file as `swell init` does, and lets the user read it.
