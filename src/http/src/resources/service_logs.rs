@@ -190,8 +190,9 @@ fn sources(
         }
         return Ok(Sources::Task(log));
     }
-    let may_be_drained = deployment.is_in_use() && !drained.is_empty();
-    if health.total() == 0 && !may_be_drained {
+    // Targets keep the output of what has left them, as after a drain or a failed first deploy.
+    let may_have_run = deployment.is_in_use() || !deployment.history.is_empty();
+    if health.total() == 0 && !may_have_run {
         return Err(no_log(
             format!("no target of {environment} runs {pipeline}"),
             format!("`swell history {pipeline}` lists its rollouts"),
@@ -286,7 +287,8 @@ fn chosen_targets(
 
     // The other targets may have run the service before, or may get it while it is followed.
     let mut others = members(view, &deployment.environment)?;
-    if !query.is_filtered() {
+    let needs_others = query.is_filtered() || health.total() == 0;
+    if !needs_others {
         others &= if query.follow { connected(view)? } else { RoaringBitmap::new() };
     }
     others |= drained;
@@ -301,7 +303,7 @@ fn chosen_targets(
         ));
     } else if total as u64 + others.len() <= limit as u64 {
         chosen.extend(others);
-    } else if query.is_filtered() {
+    } else if needs_others {
         notices.push(format!(
             "{} targets that may have run it earlier are left out; name one with --target",
             others.len()
@@ -346,14 +348,15 @@ fn task_log(
     Err(no_log(format!("{pipeline} has no service {name}"), hint))
 }
 
-/// The services of the releases that `deployment` runs.
+/// The services of the releases that `deployment` runs, or else of the one that it tried last.
 fn services_of(
     view: &View,
     deployment: &Deployment,
     health: &DeploymentHealth,
 ) -> Result<BTreeSet<ServiceName>, Problem> {
     let mut known = BTreeSet::new();
-    for id in health.releases.keys().chain(&deployment.stable) {
+    let last = deployment.stable.as_ref().or(deployment.history.first().map(|past| &past.release));
+    for id in health.releases.keys().chain(last) {
         let release = view.get::<Release>(&release_key(id))?;
         known.extend(release.into_iter().flat_map(|release| release.file.service.into_keys()));
     }
