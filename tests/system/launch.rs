@@ -88,6 +88,13 @@ fn a_directory_is_launched_once_and_a_later_push_links_to_its_build() {
     assert_eq!(fs::read_to_string(site.join(".git/config")).unwrap(), settings);
     assert_eq!([count(&dev, "/v1/builds"), count(&dev, "/v1/rollouts")], [1, 1]);
 
+    // Nor does a launch in a clone, whatever its directory is called.
+    let clone = Repo { path: dev.folder.path().join("clone") };
+    repo.git(&["clone", "--quiet", ".", clone.path.to_str().unwrap()]);
+    clone.git(&["remote", "set-url", "origin", "swell::site"]);
+    ends(&mut launch(&dev, &clone.path, &[]), 0);
+    assert_eq!([count(&dev, "/v1/repositories"), count(&dev, "/v1/builds")], [1, 1]);
+
     // Git needs only the stored login.
     ends(dev.command().args(["login", "--token-file"]).arg(&dev.admin_token_file), 0);
     let commit = repo.write("index.html", "two").commit("Change the page");
@@ -185,6 +192,8 @@ mod full {
         let repo = repository(&dev, "shop", &[("index.html", "shop"), ("swell.toml", &file)]);
         let said = ends(&mut launch(&dev, &repo.path, &[]), 3);
         assert!(said.contains("shop@1 is quarantined"), "{said}");
+        let output = dev.ok(&["logs", "shop/web"]);
+        assert!(output.contains("Connection refused"), "{output}");
 
         let _database = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
         let said = ends(&mut launch(&dev, &repo.path, &[]), 0);

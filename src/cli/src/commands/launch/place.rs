@@ -153,7 +153,10 @@ fn repository_name(context: &Context, remote: &Remote<'_>, chosen: Option<&str>)
         }
         (Some(known), _) => Ok(known),
         (None, Some(chosen)) => Ok(chosen.to_owned()),
-        (None, None) => Ok(name_from(&tree.root.file_name().unwrap_or_default().to_string_lossy())),
+        (None, None) => {
+            let directory = tree.root.file_name().unwrap_or_default().to_string_lossy();
+            Ok(remote.cloned_from(context).unwrap_or(name_from(&directory)))
+        }
     }
 }
 

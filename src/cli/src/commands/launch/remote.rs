@@ -39,11 +39,21 @@ impl Remote<'_> {
     pub fn repository(&self, context: &Context) -> Result<Option<String>> {
         let Some(url) = self.url() else { return Ok(None) };
         let servers = context.settings.value("addr").unwrap_or_default();
-        let helper = self.tree.setting(&self.alias()).unwrap_or_default();
-        match repository_at(&url, &self.transport(), &helper, servers) {
-            Some(repository) => Ok(Some(repository.to_owned())),
+        match self.repository_of(context, &url) {
+            Some(repository) => Ok(Some(repository)),
             None => Err(self.taken(&format!("does not lead to {servers}"))),
         }
+    }
+
+    /// The repository of this cluster of which the project is a clone.
+    pub fn cloned_from(&self, context: &Context) -> Option<String> {
+        self.repository_of(context, &self.tree.setting("remote.origin.url")?)
+    }
+
+    fn repository_of(&self, context: &Context, url: &str) -> Option<String> {
+        let servers = context.settings.value("addr").unwrap_or_default();
+        let helper = self.tree.setting(&self.alias()).unwrap_or_default();
+        repository_at(url, &self.transport(), &helper, servers).map(str::to_owned)
     }
 
     /// The failure for a remote that exists, and is not the wanted one.
