@@ -125,7 +125,7 @@ pub(super) fn phase_outcome(
     if ended_well(exit, ended_by) {
         return None;
     }
-    let script = in_a_sentence(input.script);
+    let script = as_subject(input.script);
     if ended_by == EndedBy::Cancel {
         return Some(AttemptEnd::Canceled);
     }
@@ -231,7 +231,7 @@ pub(super) fn checkout_timed_out(timeout: Millis) -> AttemptEnd {
 fn timed_out(input: PhaseInput<'_>) -> String {
     format!(
         "{} was not done after the {} of [build].timeout",
-        in_a_sentence(input.script),
+        as_subject(input.script),
         input.timeout
     )
 }
@@ -254,6 +254,13 @@ pub(super) fn exit_code(outcome: &Outcome) -> Option<i32> {
         Outcome::Signaled(number) => Some(128 + number),
         Outcome::Failed(_) => None,
     }
+}
+
+/// Names a script that failed. If lines before the quoted one are left out, one of those may be at
+/// fault, so the quoted line must not get the blame.
+fn as_subject(script: &str) -> String {
+    let quoted = in_a_sentence(script);
+    if quoted.starts_with("`…") { format!("the script with {quoted}") } else { quoted }
 }
 
 /// Quotes a script for a message, by its first command that does some work. The lines that
@@ -401,6 +408,7 @@ mod tests {
         let python = "python3 -m venv .venv\n. .venv/bin/activate\nPATH=$PATH:bin\nA=1 pipenv sync";
         assert_eq!(in_a_sentence(python), "`… A=1 pipenv sync`");
         assert_eq!(in_a_sentence("cd web && make\nls"), "`cd web && make …`");
+        assert_eq!(as_subject(python), "the script with `… A=1 pipenv sync`");
         assert_eq!(in_a_sentence("cd missing"), "`cd missing`");
     }
 

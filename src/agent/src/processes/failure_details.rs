@@ -252,7 +252,7 @@ fn missing_program<'c>(command: &'c [String], why: &str) -> Option<&'c str> {
         .filter(|program| is_missing && program.contains('/') && !program.starts_with('/'))
 }
 
-/// The hint for an instance that was denied a port or a privilege, which only its output shows.
+/// The hint for a cause that only an instance's output shows, such as a denied port.
 fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
     let text = short(output).to_lowercase();
     let image = instance.settings.settings.pinned.as_deref();
@@ -283,6 +283,11 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
         );
     }
 
+    if says(&["no such table", "undefinedtable", "er_no_such_table"]) {
+        let hint = "its database lacks a table: add a [task] that migrates it, and name that task \
+                    in `before` of [deploy]";
+        return Some(hint.to_owned());
+    }
     if says(&["no space left on device"]) {
         return Some("if it has filled its writable layer, raise `limits.disk`".to_owned());
     }
@@ -294,11 +299,11 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
 
     let needs_root = says(&[
         "operation not permitted",
-        "as root",
+        "be run as root",
         "be root",
         "requires root",
         "root privileges",
-        "superuser",
+        "be superuser",
     ]);
 
     let hint = "the image runs as its `USER`, and even its root has no privileges on the target; \

@@ -63,7 +63,8 @@ impl From<&Consequence> for ConsequenceView {
                 let more = if *more == 0 { String::new() } else { format!(" and {more} more") };
                 let detail = format!(
                     "the cluster forgets that {service} of {deployment} has data on {target}{more}, \
-                     so a later deploy under that name may start empty"
+                     so a later deploy under that name may start empty, or may find the old files; \
+                     a database in them still expects its old password"
                 );
                 ("data_forgotten", Some(&deployment.pipeline), detail)
             }

@@ -100,7 +100,8 @@ pub fn shortfall_remedy(shortfall: &Shortfall, of: &DeploymentId, service: &Serv
         Shortfall::TooFewTargets { targets, per_target } => {
             let most = targets * u64::from(*per_target);
             format!(
-                "add targets, or run `swell scale {pipeline} {service}={most} --env {environment}`"
+                "add targets, which share no `data`, or run \
+                 `swell scale {pipeline} {service}={most} --env {environment}`"
             )
         }
         Shortfall::DataAway { target, absence: Absence::Drained } => {

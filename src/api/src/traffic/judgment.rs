@@ -417,7 +417,7 @@ pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
         Some(Unsplit::Rolling) => "the strategy `rolling` splits no traffic",
         Some(Unsplit::NoHttp) => "none of its services has an HTTP probe or a port named `http`",
         Some(Unsplit::InPlace) => {
-            "its HTTP services start in place or have fixed ports, so two releases cannot run side by side"
+            "its HTTP services have fixed ports or start in place (the default with `data`), so two releases cannot run side by side"
         }
         Some(Unsplit::OldRelease) if settings.fit == Some(BakeFit::Outage) => {
             "the old release is failing, so there is nothing to compare with"

@@ -24,17 +24,19 @@ pub async fn run(context: &Context) -> Result<Exit> {
     let of_machine = tokio::task::spawn_blocking(isolation).await;
     let machine =
         of_machine.map_err(|error| Failure::new(Exit::Failed, "doctor", error.to_string()))?;
-    let is_ok = is_ok(&checks, &machine, nix::unistd::geteuid().is_root());
+    let is_root = nix::unistd::geteuid().is_root();
+    let is_ok = is_ok(&checks, &machine, is_root);
+    let heading = if is_root {
+        "To run builds or services on this machine:"
+    } else {
+        "Only for `swell dev` as this user (`sudo swell doctor` checks an installed machine):"
+    };
 
     context.output.result(&json!({ "ok": is_ok, "checks": checks, "machine": machine }), || {
         let lines = |checks: &[Check]| {
             checks.iter().map(|check| check.line(&context.output)).collect::<String>()
         };
-        format!(
-            "{}\nTo run builds or services on this machine:\n{}",
-            lines(&checks),
-            lines(&machine)
-        )
+        format!("{}\n{heading}\n{}", lines(&checks), lines(&machine))
     })?;
     Ok(if is_ok { Exit::Done } else { Exit::Failed })
 }

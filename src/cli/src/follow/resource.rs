@@ -148,6 +148,12 @@ impl FollowedResource {
             Self::Rollout(rollout) if rollout.state == RolloutState::Blocked => {
                 format!("{reason}; cancel with `swell abort {}`", rollout.id)
             }
+            Self::Rollout(rollout) => {
+                let problem = rollout.slowest.iter().find_map(|slow| {
+                    Some(format!("; {}: {}", slow.target, slow.problem.as_ref()?))
+                });
+                format!("waiting for {reason}{}", problem.unwrap_or_default())
+            }
             _ => format!("waiting for {reason}"),
         })
     }

@@ -301,14 +301,16 @@ async fn interrupt_does_not_wait_for_pending_request() {
 
 #[tokio::test]
 async fn heartbeat_repeats_reason_for_waiting() {
-    let server = Fake::start(script(vec![rollout("deploying", json!({}))])).await;
+    let slow = json!({ "slowest": [{ "target": "web-1", "problem": "GET / answered 500" }] });
+    let server = Fake::start(script(vec![rollout("deploying", slow)])).await;
     let running =
         typed(&server.addr, DEPLOY).pace(|pace| pace.heartbeat_every = Duration::from_millis(30));
     let err = running.err();
     let context = Arc::clone(&running.context);
     let end = tokio::spawn(running.run());
     until("two heartbeats", || {
-        err.text().matches("waiting for web-1 to become healthy").count() >= 2
+        err.text().matches("waiting for web-1 to become healthy; web-1: GET / answered 500").count()
+            >= 2
     })
     .await;
     context.interrupt.press();
