@@ -15,6 +15,7 @@ set -eu
 : "${MACHINE_LABELS:=}"                            # These must be the launcher's labels, such as "pool=fresh size=large".
 : "${MACHINE_SERVER:=}"                            # A server as machines reach it. By default they use the addresses in the token.
 : "${MACHINE_NETWORK:=user}"                       # The value of qemu's -netdev. With `user`, 10.0.2.2 is this host's loopback.
+: "${MACHINE_KVM:=yes}"                            # `no` emulates the processor although /dev/kvm exists. Nested KVM can hang.
 : "${MACHINE_LIFETIME:=7h}"                        # A machine that is still on after this time is switched off.
 
 here=$(dirname "$(readlink -f "$0")")
@@ -72,7 +73,9 @@ SETTINGS
 # Runs qemu until the guest is off. With `snapshot=on`, all that the guest writes goes to a file without a name in TMPDIR.
 boot() {
     processor='-accel tcg -cpu qemu64,+rdrand'
-    [ ! -w /dev/kvm ] || processor='-accel kvm -cpu host'
+    if [ "$MACHINE_KVM" = yes ] && [ -w /dev/kvm ]; then
+        processor='-accel kvm -cpu host'
+    fi
     first='mount -t devtmpfs dev /dev; mount -o ro /dev/nvme0n2 /mnt; exec sh /mnt/guest.sh'
     # shellcheck disable=SC2086
     TMPDIR=$folder timeout --foreground -s KILL "$MACHINE_LIFETIME" qemu-system-x86_64 -name "$name" $processor \

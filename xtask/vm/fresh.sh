@@ -14,6 +14,8 @@ mkdir bin shop
 ln -s "$1" bin/swell
 export PATH="$PWD/bin:$PATH" HOME="$PWD" NO_COLOR=1 SWELL_ADDR=http://127.0.0.1:7400
 export MACHINE_IMAGE="$2" MACHINE_FOLDER="$PWD/machines" MACHINE_CPUS=1 MACHINE_MEMORY_MIB=256 MACHINE_SERVER=10.0.2.2:7400
+# The host may be a virtual machine itself, whose /dev/kvm boots no guest.
+export MACHINE_KVM=no
 unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY
 busybox mount -t tmpfs run /run
 busybox ip link set lo up
