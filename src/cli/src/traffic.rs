@@ -177,14 +177,15 @@ pub fn columns(deployment: &DeploymentView) -> [String; 2] {
     }
 }
 
-/// `471 requests in the last minute, 52% failed, p99 180 ms`. None without requests.
+/// `471 requests to serving releases in the last minute, 52% failed, p99 180 ms`. None without
+/// requests.
 pub fn recent(deployment: &DeploymentView) -> Option<String> {
     let recent = deployment.traffic.as_ref()?;
     let count = human::count(recent.requests, "request");
     let failed = error_share(recent.errors, recent.requests);
     let unusual = unusual_note(recent);
     Some(format!(
-        "{count} in the last minute, {failed} failed{unusual}, p99 {}",
+        "{count} to serving releases in the last minute, {failed} failed{unusual}, p99 {}",
         latency(recent.p99_ms)
     ))
 }

@@ -9,7 +9,7 @@
   {#each stats as { name, value, note, tone } (name)}
     <div data-tone={tone}>
       <dt class="muted small">{name}</dt>
-      <dd class={["value truncate", { toned: tone }]}>{value}</dd>
+      <dd class={["value", { toned: tone }]}>{value}</dd>
       {#if note}<dd class="muted small">{note}</dd>{/if}
     </div>
   {/each}
@@ -29,5 +29,6 @@
     font-size: 20px;
     font-weight: 600;
     letter-spacing: -0.02em;
+    overflow-wrap: anywhere;
   }
 </style>

@@ -86,7 +86,7 @@
       {
         name: "Error rate",
         value: orDash(traffic && errorShare(traffic), percent),
-        note: traffic ? plural(traffic.errors, "error") + unusualNote(traffic) : undefined,
+        note: traffic ? `${plural(traffic.errors, "error")}${unusualNote(traffic)} in releases that still serve` : undefined,
       },
       { name: "Latency, p99", value: orDash(traffic?.p99_ms, latency) },
     ];

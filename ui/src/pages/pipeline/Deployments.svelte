@@ -44,13 +44,14 @@
       <Few items={deployments} most={6} noun="environment">
         {#snippet children(shown)}
           <div class="tiles">
-            {#each shown as { environment, stable, former, health, traffic, rollout, frozen } (environment)}
+            {#each shown as { environment, stable, former, health, traffic, rollout, frozen, hold } (environment)}
               {const open = $derived(rollouts.find(({ id }) => id === rollout))}
               <section class="surface padded stack tight" aria-label={environment}>
                 <div class="top row wrap">
                   <h2><a href={to.deployment(pipeline, environment)}>{environment}</a></h2>
                   <Status state={health.state} form="pill" />
                   {#if frozen}<Status state="frozen" form="pill" />{/if}
+                  {#if hold}<Status state="paused" label="On hold" form="pill" />{/if}
                   <span class="grow"></span>
                   {#if former}<ActionButton action={rollBack(pipeline, environment)} small />{/if}
                 </div>
@@ -65,7 +66,7 @@
                 {#if stable}<ReleaseCommit release={stable} />{/if}
                 <p class="muted small clamp">
                   {health.summary}{traffic?.requests
-                    ? ` · ${orDash(errorShare(traffic), percent)} errors${unusualNote(traffic)} in the last minute`
+                    ? ` · ${orDash(errorShare(traffic), percent)} errors${unusualNote(traffic)} in the last minute of what serves now`
                     : ""}
                 </p>
               </section>
