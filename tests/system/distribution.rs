@@ -283,8 +283,10 @@ mod full {
         // A malicious peer takes over the port and the key of the cache, whose agent stays
         // registered in the cluster.
         fleet.servers.kill("cache");
-        let listener =
-            fleet.machines["cache"].run(|| TcpListener::bind(("0.0.0.0", PEER_PORT)).unwrap());
+        // The port belongs to a child of the agent, which ends a moment later.
+        let listen = || fleet.machines["cache"].run(|| TcpListener::bind(("0.0.0.0", PEER_PORT)));
+        fleet.servers.wait_until("the port is free", |_| listen().is_ok());
+        let listener = listen().unwrap();
         let tls = Arc::new(PeerKey::open(&fleet.servers.data("cache")).unwrap().server_config());
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {

@@ -23,6 +23,8 @@ const ESCAPES = [
 
 const OUTPUT = `\x1b[31m${markup("log")}\x1b[0m\n${ESCAPES}\n</script><script class=planted>alert(5)</script>\n`;
 const BRANCH = `x"><img/class=planted/src=x/onerror=alert(6)>`;
+/** The one link to another origin that belongs on a page: the address of the deployed service. */
+const OWN_ADDRESS = /^http:\/\/web\.shop\.production\.localhost:\d+\/$/;
 
 const inXml = (text) => text.replace(/[<>"']/g, (character) => `&#${character.charCodeAt(0)};`);
 const REPORT = `<testsuite><testcase name="${inXml(markup("test"))}"><failure message="${inXml(markup("failure"))}"/></testcase></testsuite>`;
@@ -36,6 +38,7 @@ async function assertHarmless(page, ...texts) {
     links: [...document.links].filter((link) => link.origin !== location.origin).map((link) => link.href),
     controlCharacters: document.body.textContent.match(/.{0,30}[\x07\x1b\u202e]/g) ?? [],
   }));
+  harm.links = harm.links.filter((link) => !OWN_ADDRESS.test(link));
   assert.deepEqual(harm, { elements: [], links: [], controlCharacters: [] }, page.url());
 }
 

@@ -22,7 +22,7 @@ suite("the states of every page", async ({ cluster, check }) => {
   await check("an empty installation shows the next step", async (open) => {
     const page = await open("/");
     const steps = {
-      "/": /swell pipeline create/,
+      "/": /swell launch/,
       "/ui/fleet": /swell (cluster token|agent)/,
       "/ui/environments": /swell env create/,
       "/ui/secrets": /swell secret set/,
@@ -58,7 +58,7 @@ suite("the states of every page", async ({ cluster, check }) => {
     const page = await open("/", { as: "admin" });
     await page.getByText("swell gateway rm edge-2").waitFor();
     await page.getByRole("link", { name: "Gateway edge-2 is not connected" }).click();
-    await page.getByRole("button", { name: "Remove" }).click();
+    await page.getByRole("button", { name: "Remove", exact: true }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Remove" }).click();
     await until("it is gone", async () => (await cluster.get("/v1/conditions")).count === 0);
     await load(page, "/");

@@ -256,7 +256,7 @@ fn accessory_that_moved_after_the_backup_is_found_and_says_that_its_dumps_have_s
     site.wait_for_agents(2);
     wait_for_status(
         &site,
-        &format!("runs on {new}; the data of store is on {new}, but the backup"),
+        &format!("runs on {new}; it is missing on {old}; the data of store is on {new}, but"),
     );
     assert_eq!(target_of_store(&site), new);
     let stopped = "shop+store in production is detached, so its scheduled job `dump` does not run";
@@ -302,5 +302,7 @@ fn detached_accessory_makes_its_dumps_while_another_target_is_missing() {
         newest["state"] == "succeeded" && newest["id"].as_str().unwrap().len() > 6
     });
     let listed = swell(&site, "accessory ls shop");
-    assert!(listed.contains("detached") && !listed.contains("does not run"), "{listed}");
+    assert!(!listed.contains("does not run"), "{listed}");
+    let store = &site.get("/v1/pipelines/shop/accessories")["items"][0];
+    assert!(store["deployment"]["detached"].is_object(), "{store:#}");
 }

@@ -136,6 +136,9 @@ fn built_image_is_tested_promoted_and_deployed_under_a_new_name() {
         swell(&site, &format!("undeploy shop+store --env {environment} --yes"));
     }
     swell(&site, "pipeline rename shop market --yes");
+    let data = site.data().join("services/web-1");
+    std::fs::rename(data.join("shop+store~production"), data.join("market+store~production"))
+        .unwrap();
     let deployed = site.swell(&["deploy", "market", "--env=production", "--release=1"]);
     assert!(deployed.status.success(), "{}{}", text(&deployed.stdout), text(&deployed.stderr));
     wait_for_page(&site, "web.market.production", "one");
