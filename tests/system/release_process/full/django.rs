@@ -161,7 +161,7 @@ fn assert_no_way_around(client: &Client, repo: &Repo, waiting: &str) {
     };
     refused(&format!("approve {waiting}"), "ask another person");
     refused(&format!("promote {waiting} --force --why=now"), "its operators");
-    refused("rollback shop -e production --to shop@2", "its operators");
+    refused("rollback shop -e production --to shop@2", "never ran shop@2");
     refused("run shop -e production -- id", "only administrators and its operators");
     refused("flag set shop new -e production --on", "only administrators and its operators");
 
@@ -184,10 +184,10 @@ fn assert_no_way_around(client: &Client, repo: &Repo, waiting: &str) {
     );
     let (_, said) = as_developer(client, "ada", &import);
     assert!(said.contains("shop@4"), "{said}");
-    for release in ["shop@3", "shop@4"] {
+    for (release, needed) in [("shop@3", "push it to main"), ("shop@4", "--uploader ada")] {
         refused(
             &format!("deploy shop -e production --release={release} --force --why=now"),
-            "push it to main",
+            needed,
         );
     }
     assert_eq!(client.get("/v1/rollouts?environment=production")["items"][0]["id"], waiting);
