@@ -78,6 +78,8 @@ impl Site {
         fs::write(folder.join("swell.toml"), file).unwrap();
         fs::create_dir_all(folder.join("out")).unwrap();
         fs::write(folder.join("out/serve.sh"), include_str!("../serve.sh")).unwrap();
+        // A rollback skips a release with the same content.
+        fs::write(folder.join("out/version"), release.to_string()).unwrap();
 
         run(&client, &format!("artifact push shop out --file=swell.toml --commit={release:040}"));
         run(&client, "deploy shop --env=production");
