@@ -158,6 +158,7 @@ impl<'v> App<'v> {
         let example = self.example();
         self.attach_stores(&example);
         self.keep_files(&example);
+        data::check_local_state(&mut self.draft, &mut self.web, &self.code);
         self.set_variables(&example);
         if self.web.probe.path.is_none() {
             self.web.probe.path = Some(listening::probe_path(&self.code));

@@ -1,4 +1,4 @@
-//! Recognizes the SQLite files and the upload directories that an application must keep.
+//! Recognizes what an application stores beside its code: SQLite files, uploads, sessions and logs.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +17,16 @@ const UPLOADS: &str = concat!(
     r#"(?i:dest(?:ination)?|upload_?(?:folder|dir|path)|cb\(null,)[^\n]{0,60}?"#,
     r#"["'](?:\./)?((?:[\w-]+/)*uploads?)/?["']"#,
 );
+/// Code that stores sessions in its own memory or files.
+const LOCAL_SESSIONS: &str =
+    r#"["'](session-file-store|memorystore)["']|SESSION_TYPE\W+filesystem|\bsession_start\("#;
+/// Code that writes a file.
+const WRITES_FILE: &str = concat!(
+    r"\b((write|append|output)File(Sync)?|createWriteStream|write_(text|bytes))\(|",
+    r#"\bopen\(.*, *(mode=)?["'][wa]b?["']"#,
+);
+/// The option of a command that names its log file.
+const LOG_FILE: &str = r"--(?:error-)?log-?file[= ]([\w./][^\s;]*)";
 /// Files that a data directory would freeze at their first version.
 const SOURCE_FILE: &str = r"\.(py|rb|js|mjs|ts|go|rs|php|sql|prisma|html)$";
 /// Maximum number of places that are read at which code names a SQLite file.
@@ -112,6 +122,40 @@ pub fn not_kept(path: &str) -> String {
         "EACH DEPLOY LOSES the SQLite file {path}: move it into a directory of its own, and name \
          that in `data`"
     )
+}
+
+/// Handles what each instance of `web` would store for itself alone. Call it once `data` is known.
+pub fn check_local_state(draft: &mut Draft, web: &mut Service, code: &str) {
+    let name = &web.name;
+    let has_default_store = code.contains("express-session") && !matches(r"\bstore *[:,}]", code);
+    if has_default_store || matches(LOCAL_SESSIONS, code) {
+        web.instances = Some(1);
+        draft.check(format!(
+            "service.{name} gets one instance, and each deploy ends its sessions, until the code \
+             stores them in a database"
+        ));
+    }
+    if web.data.is_empty() && matches(WRITES_FILE, code) {
+        draft.check(format!(
+            "the code of service.{name} writes files: each instance has its own, and each deploy \
+             deletes them, unless `data` names their directory"
+        ));
+    }
+}
+
+/// Reports the services whose command logs to a file, which disappears with a failed instance.
+pub fn check_log_files(draft: &mut Draft) {
+    let mut notes = Vec::new();
+    for service in &draft.services {
+        let line = [&service.command[..], &service.args[..]].concat().join(" ");
+        if let Some(path) = capture(LOG_FILE, &line).filter(|path| !path.starts_with("/dev/")) {
+            notes.push(format!(
+                "service.{}: `swell logs` cannot show {path}, so remove that option of its command",
+                service.name
+            ));
+        }
+    }
+    notes.into_iter().for_each(|note| draft.check(note));
 }
 
 /// Keeps the directories to which `code` saves uploads, and those that the project reserves.

@@ -8,8 +8,13 @@ use crate::{
 };
 
 /// The answers of an application that has started, but has no public page at the probe's path. 400
-/// is missing because frameworks answer with it when they refuse the host.
-const ALIVE_STATUSES: &str = "[301, 302, 307, 401, 403, 404, 405]";
+/// is missing because frameworks answer with it when they refuse the host. 429 comes from a rate
+/// limit that the probes themselves have used up.
+const ALIVE_STATUSES: &str = "[301, 302, 307, 401, 403, 404, 405, 429]";
+
+/// The time between probes. It is longer than the default, because the project was not written for
+/// them: each may count against a rate limit, or store a session.
+const PROBE_INTERVAL: &str = "10s";
 
 /// The text of the file, which deploys `branch` to `environment`.
 pub fn render(draft: &Draft, branch: &str, environment: &str) -> String {
@@ -207,9 +212,10 @@ impl File {
                 self.line(format!("health.accept = {ALIVE_STATUSES}  # {advice}"));
             }
             self.optional("health.host", &probe.host);
+            self.text("health.interval", PROBE_INTERVAL);
             self.text("health.timeout", "5s");
         } else if !probe.command.is_empty() {
-            self.text("health.interval", "10s");
+            self.text("health.interval", PROBE_INTERVAL);
             self.text("health.timeout", "30s");
         }
     }

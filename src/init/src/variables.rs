@@ -128,7 +128,7 @@ pub fn concealed(draft: &mut Draft, name: &str, value: &str) -> String {
         "" if is_own_key(name) => return marker(&draft.secrets.add_variable(name, "")),
         _ => return draft.secrets.conceal_variable(name, value),
     };
-    draft.check(format!("{name} is `{changed}`, where the project has `{value}` for development"));
+    draft.check(format!("{name} is changed, because `{value}` is for development"));
     changed.to_owned()
 }
 

@@ -265,3 +265,105 @@ app.use(session({ cookie: { secure: true } }));
     assert_has(files, &["LOGINS FAIL"]);
     assert_lacks(&format!("{files}app.set('trust proxy', 1)"), "LOGINS");
 }
+
+#[test]
+fn probe_is_rare_and_passes_a_rate_limit() {
+    let files = r#"
+-- package.json
+{ "dependencies": { "express": "5", "express-rate-limit": "7" } }
+-- app.js
+app.use(rateLimit({ max: 60 }));
+"#;
+    assert_has(files, &["health.interval = \"10s\"", "405, 429]", "ALL VISITORS SHARE"]);
+    assert_lacks(&format!("{files}app.set('trust proxy', 1)"), "ALL VISITORS SHARE");
+
+    let in_compose = format!(
+        "{files}-- Dockerfile\nFROM node:22\nCOPY . .\nCMD [\"node\", \"app.js\"]\n\
+         -- compose.yaml\nservices: {{ web: {{ build: ., ports: [\"80:3000\"] }} }}"
+    );
+    assert_has(&in_compose, &["Compose", "ALL VISITORS SHARE"]);
+}
+
+const DJANGO_IN_COMPOSE: &str = r#"
+-- manage.py
+os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")
+-- shop/wsgi.py
+-- requirements.txt
+Django
+-- shop/settings.py
+DEBUG = bool(os.environ.get("DEBUG", default=0))
+-- Dockerfile
+FROM python:3.12
+COPY . .
+-- compose.yaml
+services:
+  web:
+    build: .
+    command: gunicorn shop.wsgi --bind 0.0.0.0:8000
+    ports: ["80:8000"]
+    environment: [DEBUG=0]
+  worker:
+    build: .
+    command: celery -A shop worker --logfile=logs/celery.log
+    environment: [DEBUG=1]
+  dashboard:
+    build: .
+    command: celery -A shop flower --port=5555
+    ports: ["5555:5555"]
+"#;
+
+#[test]
+fn debug_is_off_where_any_text_turns_it_on() {
+    assert_has(DJANGO_IN_COMPOSE, &["env.DEBUG = \"\""]);
+    assert_lacks(DJANGO_IN_COMPOSE, "env.DEBUG = \"0\"");
+    assert_lacks(DJANGO_IN_COMPOSE, "DEBUG is `0`");
+}
+
+#[test]
+fn dashboard_of_a_queue_does_not_become_public() {
+    assert_has(DJANGO_IN_COMPOSE, &["the service dashboard: it is a tool", "[service.worker]"]);
+    assert_lacks(DJANGO_IN_COMPOSE, "[service.dashboard]");
+
+    let named_so = DJANGO_IN_COMPOSE.replace("-A shop worker", "-A flower worker");
+    assert_has(&named_so, &["[service.worker]"]);
+}
+
+#[test]
+fn log_that_goes_to_a_file_is_reported() {
+    assert_has(DJANGO_IN_COMPOSE, &["service.worker: `swell logs` cannot show logs/celery.log"]);
+    for output in ["-", "/dev/stdout"] {
+        assert_lacks(&DJANGO_IN_COMPOSE.replace("logs/celery.log", output), "`swell logs`");
+    }
+}
+
+#[test]
+fn sessions_that_no_other_instance_sees_get_one_instance() {
+    let in_memory = r#"
+-- package.json
+{ "dependencies": { "express-session": "1" } }
+-- app.js
+const session = require('express-session');
+app.use(session({ resave: false }));
+"#;
+    let in_files = in_memory.replace("resave: false", "store: require('session-file-store')()");
+    let in_compose = format!(
+        "{in_memory}-- Dockerfile\nFROM node:22\nCOPY . .\nCMD [\"node\", \"app.js\"]\n\
+         -- compose.yaml\nservices: {{ web: {{ build: ., ports: [\"80:3000\"] }} }}"
+    );
+    for files in [in_memory, &in_files, &in_compose] {
+        assert_has(files, &["instances = 1", "each deploy ends its sessions"]);
+    }
+    assert_lacks(&in_memory.replace("resave: false", "store: new Redis()"), "instances = 1");
+}
+
+#[test]
+fn files_that_are_written_and_not_kept_are_reported() {
+    let files = r#"
+-- package.json
+{ "dependencies": { "express": "5" } }
+-- app.js
+await fs.writeFile(path.join(config.content, name), request.body);
+"#;
+    assert_has(files, &["each deploy deletes them"]);
+    assert_lacks(&files.replace("writeFile", "readFile"), "each deploy deletes them");
+}

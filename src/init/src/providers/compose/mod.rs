@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     app::{App, MIGRATES},
+    data,
     draft::{Draft, ImageBuild, Service, Task},
     listening,
     project::Project,
@@ -35,12 +36,16 @@ const PROXIES: &str =
 /// Images that help a developer, and must not become public.
 const TOOLS: &str = concat!(
     "^(adminer|pgadmin4?|phpmyadmin|mongo-express|redis-commander|redisinsight|mailhog|mailpit|",
-    "maildev|mailcatcher|smtp4dev|watchtower|portainer(-ce)?|dozzle|standalone-\\w+)$",
+    "maildev|mailcatcher|smtp4dev|watchtower|portainer(-ce)?|dozzle|flower|standalone-\\w+)$",
 );
+/// Commands that start such a tool in the application's own image.
+const TOOL_COMMANDS: &str = r"\bcelery\b.* flower( -|$)|^(flower|rq-dashboard|jupyter)\b";
 /// Images that contain a language, but no application.
 const LANGUAGES: &str = "^(node|python|ruby|golang|php|rust|maven|gradle|composer|bun|openjdk)$";
 /// Variables with which a framework accepts the hosts and the headers that a gateway sends.
 const FOR_GATEWAY: &str = "HOSTS|^FORWARDED_|^PROTOCOL_HEADER$";
+/// The notes on a framework that still apply if Compose says how the application runs.
+const ALSO_IN_COMPOSE: &str = "HOSTS|SQLite|DEBUG|behind a gateway|each deploy";
 
 /// Converts the project's Compose file.
 pub(super) fn draft(project: &Project<'_>) -> Outcome {
@@ -56,16 +61,12 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     report_top_level(&document, &mut draft);
 
     let mut entries = read_entries(&document, &variables, &mut draft);
-    let is_application =
-        |entry: &Entry| entry.store().is_none() && !matches(TOOLS, short_name(entry.base()));
-    if !entries.iter().any(|entry| is_application(entry) && !runs_mounted_source(entry)) {
+    if entries.iter().all(|entry| entry.store().is_some() || is_for_development(entry)) {
         let why = "it runs only databases, tools, or source code that is mounted";
         return Err(Miss::Unusable(format!("{origin}: {why}")));
     }
     leave_out(&mut entries, &mut draft, |entry| {
-        let is_tool =
-            entry.store().is_none() && !is_application(entry) || runs_mounted_source(entry);
-        is_tool.then(|| "it is a tool for development".to_owned())
+        is_for_development(entry).then(|| "it is a tool for development".to_owned())
     });
     let proxies = take_proxies(&document.project, &mut entries, &mut draft);
     let main = choose_build(&mut entries, &mut draft);
@@ -171,6 +172,13 @@ fn read_build(
 fn runs_mounted_source(entry: &Entry) -> bool {
     let is_language = entry.image().is_some_and(|image| matches(LANGUAGES, short_name(image)));
     is_language && entry.mounts().iter().any(entry::Mount::is_bind)
+}
+
+/// Whether `entry` only helps a developer. Most such tools ask for no login.
+fn is_for_development(entry: &Entry) -> bool {
+    matches(TOOLS, short_name(entry.base()))
+        || matches(TOOL_COMMANDS, &entry.command_line())
+        || runs_mounted_source(entry)
 }
 
 /// Removes the entries for which `why` gives a reason, and tells the user.
@@ -324,9 +332,8 @@ fn prefer_command_of_image(entry: &mut Entry, draft: &mut Draft) {
         return;
     };
     let Some(port) = image.port() else { return };
-    let is_for_development = matches(DEVELOPS, &entry.command_line());
-    if !is_for_development || entry.ports("ports").is_empty() || entry.words("entrypoint").is_some()
-    {
+    let develops = matches(DEVELOPS, &entry.command_line());
+    if !develops || entry.ports("ports").is_empty() || entry.words("entrypoint").is_some() {
         return;
     }
     let address = if entry.is_published() { "" } else { "127.0.0.1::" };
@@ -468,6 +475,7 @@ impl Converter<'_> {
             }
         }
 
+        turn_off_debug(draft, &app.web);
         add_own_keys(draft, image, &app.code);
 
         let service = name_from(main);
@@ -479,8 +487,10 @@ impl Converter<'_> {
         {
             has_database = keep_files(&mut app, main);
         }
-        let notes =
-            app.draft.checks.iter().filter(|note| matches("HOSTS|SQLite|DEBUG|LOGINS", note));
+        if let Some(main) = draft.services.iter_mut().find(|it| it.name == service) {
+            data::check_local_state(&mut app.draft, main, &app.code);
+        }
+        let notes = app.draft.checks.iter().filter(|note| matches(ALSO_IN_COMPOSE, note));
         notes.for_each(|note| draft.check(note));
         if has_database
             && draft.tasks.is_empty()
@@ -492,6 +502,16 @@ impl Converter<'_> {
             draft.tasks.push(Task { service, settings });
             draft.before = Some("migrate".to_owned());
             draft.check("task.migrate is a guess from the framework; Compose runs no migration");
+        }
+    }
+}
+
+/// Gives the built services the values with which `web`'s framework turns off its debug pages. They
+/// replace those of Compose, because they follow from how the code reads them.
+fn turn_off_debug(draft: &mut Draft, web: &Service) {
+    for (name, off) in web.env.iter().filter(|(name, _)| name.contains("DEBUG")) {
+        for service in draft.services.iter_mut().filter(|it| it.image.is_none()) {
+            service.set(name, off);
         }
     }
 }

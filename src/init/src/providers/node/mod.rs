@@ -178,19 +178,27 @@ pub(super) fn habits(app: &mut App<'_>) {
     if app.draft.kind == "SvelteKit" || package.has("@sveltejs/adapter-node") {
         app.web.set("PROTOCOL_HEADER", "x-forwarded-proto");
     }
-    let has_secure_cookie = matches(r"cookie: *\{[^}]*secure: *[^f ]", &app.code);
-    if package.has("express-session")
-        && has_secure_cookie
-        && !matches("trust proxy|proxy: *true", &app.code)
-    {
-        app.draft
-            .check("LOGINS FAIL behind a gateway, until the code has app.set('trust proxy', 1)");
-    }
+    check_trust_in_gateway(app, &package);
     if package.has("socket.io") {
         app.web.other.insert("proxy.affinity", "true".to_owned());
     }
     if !matches(MIGRATES, start) && app.is_scripted() {
         find_migration(app, &package);
+    }
+}
+
+/// Reports what breaks while Express takes the gateway for the visitor.
+fn check_trust_in_gateway(app: &mut App<'_>, package: &Package) {
+    if matches("trust proxy|proxy: *true", &app.code) {
+        return;
+    }
+    let remedy = "behind a gateway, until the code has app.set('trust proxy', 1)";
+    let has_secure_cookie = matches(r"cookie: *\{[^}]*secure: *[^f ]", &app.code);
+    if package.has("express-session") && has_secure_cookie {
+        app.draft.check(format!("LOGINS FAIL {remedy}"));
+    }
+    if package.has("express-rate-limit") {
+        app.draft.check(format!("ALL VISITORS SHARE ONE RATE LIMIT {remedy}"));
     }
 }
 

@@ -108,12 +108,11 @@ pub(super) fn describe(app: &mut App<'_>, needed: &mut Vec<&'static str>) -> boo
 
 fn turn_off_debug(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&str>) {
     let statements = settings.statements("DEBUG");
+    // A plain conversion takes every text but the empty one for true, even "0".
+    let is_plain = matches(r"= *(bool\()?os\.[\w.]+\([^)]*\)+ *$", &statements);
+    let is_on_by_default = matches("(?i)true|default=1", &statements);
     match first_read_by(&statements) {
-        Some(variable)
-            if matches("(?i)true|default=1", &statements) && variable.contains("DEBUG") =>
-        {
-            // A plain conversion takes every text but the empty one for true.
-            let is_plain = matches(r"= *(bool\()?os\.[\w.]+\([^)]*\)+ *$", &statements);
+        Some(variable) if variable.contains("DEBUG") && (is_plain || is_on_by_default) => {
             let off = if statements.contains("int(") { "0" } else { "False" };
             app.web.set(&variable, if is_plain { "" } else { off });
         }
