@@ -13,6 +13,7 @@ use swell_records::{
         BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, Rollout,
         RolloutHead, StartReason, TargetSample, WaitReason,
     },
+    task::TaskState,
 };
 use swell_system::cron::utc_text;
 use swell_values::units::Millis;
@@ -76,6 +77,9 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
         }
         WaitReason::Task { run, name, target: None, .. } => {
             format!("a connected target that can run the task {name} ({run})")
+        }
+        WaitReason::Task { run, name, state: TaskState::Queued, target: Some(target), .. } => {
+            format!("{target} to fetch the release and start the task {name} ({run})")
         }
         WaitReason::Task { run, name, state, target: Some(target), .. } => {
             format!("the task {name} ({run}), which is {} on {target}", state.name())
