@@ -86,6 +86,7 @@ pub fn propose(view: &dyn View, request: &Request) -> Result<Proposal, Error> {
     if let Some(domain) = &request.domain {
         variables::allow_domain(&mut draft, domain);
     }
+    data::shorten_interruptions(&mut draft);
     data::check_log_files(&mut draft);
 
     let environment = request.environment.as_deref().unwrap_or("production");

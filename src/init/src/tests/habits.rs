@@ -367,3 +367,15 @@ await fs.writeFile(path.join(config.content, name), request.body);
     assert_has(files, &["each deploy deletes them"]);
     assert_lacks(&files.replace("writeFile", "readFile"), "each deploy deletes them");
 }
+
+#[test]
+fn only_instance_with_data_is_replaced_without_idle_time() {
+    let files = r#"
+-- package.json
+{ "dependencies": { "express": "5", "sqlite3": "5" } }
+-- app.js
+const notes = new sqlite3.Database('./books/notes.db');
+"#;
+    assert_has(files, &["stop.drain = \"1s\"", "each deploy interrupts service.web"]);
+    assert_lacks(&files.replace("sqlite3", "pg"), "stop.drain");
+}

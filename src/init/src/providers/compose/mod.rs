@@ -265,8 +265,8 @@ fn files_not_served(configuration: &str) -> String {
     let paths = captures(location, configuration).join(", ");
     let files = if paths.is_empty() { "some files" } else { &paths };
     format!(
-        "NOTHING SERVES {files}, which the proxy read from disk: let the application do that, as \
-         Django does with WhiteNoise and `collectstatic`"
+        "NOTHING SERVES {files}, which the proxy read from disk: let the application do that; \
+         Django needs WhiteNoise and `collectstatic` for its assets, and a view for uploads"
     )
 }
 
