@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{
     cert::{self, AuthorityArgs},
-    or_dash,
+    choose, or_dash,
 };
 use crate::{
     context::Context,
@@ -14,9 +14,11 @@ use crate::{
 };
 use swell_api::{
     access::certificate::{AuthorityRequest, CertificateState},
+    open::Open,
     traffic::domain::{AddDomain, DomainFilter, DomainView},
 };
-use swell_client::{Answer, api};
+use swell_client::{Answer, Client, api};
+use swell_pipeline_file::PipelineFile;
 use swell_values::{ids::EnvironmentName, service::ServiceKey};
 
 /// Subcommands of `swell domain`
@@ -119,6 +121,11 @@ async fn add(context: &Context, args: AddArgs) -> Result<()> {
     if let Some(problem) = &added.view.problem {
         context.output.progress(format!("warning: {problem}"));
     }
+    if let Some(service) = &body.service
+        && let Some(file) = deployed_file(&client, service).await
+    {
+        warn_of_allowed_hosts(context, &file, service.service.as_str(), &added.view.domain);
+    }
 
     if let Some(certificate) = &added.view.certificate
         && certificate.state == CertificateState::Ordering
@@ -135,6 +142,37 @@ async fn add(context: &Context, args: AddArgs) -> Result<()> {
         .output
         .result(&added.value, || format!("{} leads to {leads_to}\n", url.unwrap_or(domain)))?;
     Ok(())
+}
+
+/// The pipeline file of the release that runs `service`. None if there is none, or if it cannot be
+/// read: that must not fail a command which has done its work.
+async fn deployed_file(client: &Client, service: &ServiceKey) -> Option<PipelineFile> {
+    let deployments = choose::deployments(client, Some(service.pipeline.as_str())).await.ok()?;
+    let environment = service.environment.as_str();
+    let deployment = deployments.into_iter().find(|it| it.view.environment == environment)?;
+    let release = client.send(api::get_release(&deployment.view.stable?)).await.ok()?;
+    match release.view.file? {
+        Open::Known(file) => Some(file),
+        Open::Unknown(_) => None,
+    }
+}
+
+/// The host of a domain that may have a path.
+pub fn host_of(domain: &str) -> &str {
+    domain.split('/').next().unwrap_or(domain)
+}
+
+/// Warns if `service` has a list of the hosts that it accepts, and the domain is not in it.
+pub fn warn_of_allowed_hosts(context: &Context, file: &PipelineFile, service: &str, domain: &str) {
+    let host = host_of(domain);
+    let Some((_, settings)) = file.service.iter().find(|(name, _)| name.as_str() == service) else {
+        return;
+    };
+    let lacking =
+        settings.env.iter().find(|(name, value)| swell_init::lacks_host(name, value, host));
+    if let Some((name, _)) = lacking {
+        context.output.warn(format!("add {host} to env.{name}, or the application may refuse it"));
+    }
 }
 
 async fn list(context: &Context, pipeline: Option<String>) -> Result<()> {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{fake::typed, fixtures::overview, unhealthy::answering};
 use crate::Exit;
+use swell_pipeline_file::PipelineFile;
 
 fn arms(mut traffic: Value) -> Value {
     traffic["new"] = json!({ "release": "shop@5", "requests": 23, "errors": 11, "p50_ms": 51.2, "p99_ms": 180.4 });
@@ -49,6 +50,27 @@ async fn result_says_what_was_not_judged_and_that_traffic_is_back() {
     assert!(said.out.ends_with("\nshop@5 was not judged in its bake\n"), "{said:?}");
     let said = typed(&server.addr, &["rollback", "shop", "--detach"]).run().await;
     assert!(said.out.contains("all traffic is back on shop@4"), "{said:?}");
+}
+
+#[tokio::test]
+async fn new_domain_warns_if_the_service_does_not_accept_its_host() {
+    let text = "[build]\nrun = 'true'\n[package]\nrun = 'true'\n\
+                [service.web]\ncommand = ['serve']\nports.http = 'auto'\n\
+                env.ALLOWED_HOSTS = 'HOST'";
+    let deployment = json!({ "environment": "production", "pipeline": "shop", "stable": "shop@4" });
+
+    for (allowed, warns) in [("www.example.com", true), (".example.com", false)] {
+        let file = PipelineFile::parse(&text.replace("'HOST'", &format!("'{allowed}'"))).unwrap();
+        let server = answering(vec![
+            ("/v1/deployments", json!({ "items": [deployment] })),
+            ("/v1/releases/shop@4", json!({ "id": "shop@4", "file": file })),
+        ])
+        .await;
+        let words = ["domain", "add", "shop.example.com", "shop/production/web"];
+        let said = typed(&server.addr, &words).run().await;
+        let warning = "add shop.example.com to env.ALLOWED_HOSTS";
+        assert_eq!(said.err.contains(warning), warns, "{said:?}");
+    }
 }
 
 #[tokio::test]

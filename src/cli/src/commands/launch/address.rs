@@ -9,7 +9,10 @@ use tokio::task::JoinHandle;
 
 use super::checks;
 use crate::{
-    commands::{cert, choose, domain::CertificateArgs},
+    commands::{
+        cert, choose,
+        domain::{CertificateArgs, host_of},
+    },
     context::Context,
     failure::{Exit, Failure, Result},
     input::parse,
@@ -118,11 +121,6 @@ fn order(client: &Client, domain: &DomainView) -> Option<Order> {
     Some(tokio::spawn(async move { cert::served(&client, &host).await }))
 }
 
-/// The host of a domain that may have a path.
-pub fn host_of(domain: &str) -> &str {
-    domain.split('/').next().unwrap_or(domain)
-}
-
 /// The services of `file` that gateways offer to the public. If some speak HTTP, only those count.
 pub fn public_services(file: &PipelineFile) -> Vec<String> {
     let mut public: Vec<_> = file.service.iter().collect();
@@ -147,16 +145,6 @@ pub fn service_for_domain(file: &PipelineFile, may_ask: bool) -> Result<String> 
                 .hint("leave out --domain, and run `swell domain add` afterward");
             if may_ask { choose::pick(several, failure) } else { Err(failure) }
         }
-    }
-}
-
-/// Warns if the application has a list of the hosts that it accepts, and the domain is not in it.
-pub fn warn_of_allowed_hosts(context: &Context, file: &PipelineFile, domain: &str) {
-    let host = host_of(domain);
-    let mut variables = file.service.values().flat_map(|service| &service.env);
-    let lacking = variables.find(|(name, value)| swell_init::lacks_host(name, value, host));
-    if let Some((name, _)) = lacking {
-        context.output.warn(format!("add {host} to env.{name}, or the application may refuse it"));
     }
 }
 

@@ -87,13 +87,13 @@ pub async fn run(context: &Context, args: LaunchArgs) -> Result<Exit> {
     // Prepare the project.
     project.ensure_commit(args.yes)?;
     confirm_subdirectory(tree, &place, args.yes)?;
-    let request = project.request(environment, args.domain.as_deref().map(address::host_of));
+    let request = project.request(environment, args.domain.as_deref().map(super::domain::host_of));
     let file = file.map_or_else(|| project.write_file(&request, may_ask), Ok)?;
     let deploy = check_file(context, client, tree, &place, &file).await?;
     let mut service = String::new();
     if let Some(Address { domain, .. }) = &address {
         service = address::service_for_domain(&file, may_ask)?;
-        address::warn_of_allowed_hosts(context, &file, domain);
+        super::domain::warn_of_allowed_hosts(context, &file, &service, domain);
     }
     project.commit_file()?;
 
