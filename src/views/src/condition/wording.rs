@@ -307,9 +307,10 @@ pub(crate) fn advice(advice: &Advice, deployment: &DeploymentId) -> String {
         Advice::DeployFix { irreversible: Some(release) } => {
             format!("{release} is irreversible, so do not roll back; read {logs}, and deploy a fix")
         }
-        Advice::DeployFix { irreversible: None } => {
-            format!("there is no release to go back to; read {logs}, and deploy a fix")
-        }
+        Advice::DeployFix { irreversible: None } => format!(
+            "there is no release to go back to; read {logs}, and check what it depends on, \
+             such as a database, before you deploy a fix"
+        ),
         Advice::RollBack => format!(
             "if the release is at fault, run `swell rollback {pipeline} --env {environment}`"
         ),
