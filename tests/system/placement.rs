@@ -160,6 +160,24 @@ fn eight_instances_are_eight_and_scaling_draining_and_relabeling_fail_no_request
 }
 
 #[test]
+fn only_instance_with_data_is_deployed_restarted_and_rolled_back_without_a_failed_request() {
+    require_root();
+    let dev = Dev::start(1);
+    dev.ok(&["env", "create", "production", "--select", "role=web"]);
+    dev.ok(&["fleet", "label", "web-1", "role=web"]);
+    let store = Store::with_rows(&dev);
+    assert!(store.add(1));
+
+    let users = Traffic::start(dev.gateway, HOST, 2);
+    store.deploy(2, &format!("{WEB}{WITH_DATA}"));
+    store.ok("restart store");
+    store.ok("rollback store");
+    let met = users.stop();
+    assert!(met.requests() > 0 && met.failures.is_empty(), "{:?}", met.failures);
+    assert_eq!(store.rows(), Some(vec![1]));
+}
+
+#[test]
 fn data_stays_on_a_drained_target_until_a_person_moves_it() {
     require_root();
     let servers =

@@ -256,6 +256,8 @@ pub struct Limits {
     pub upstream_idle_timeout: Millis,
     /// Maximum attempts for one request, including the first.
     pub attempts_max: usize,
+    /// How long requests wait for a new instance after a service's last one began to drain.
+    pub restart_timeout: Millis,
     /// Maximum concurrent requests on one HTTP/2 connection.
     pub http2_streams_max: u32,
     /// Time for requests in flight to finish when the gateway stops.
@@ -283,6 +285,7 @@ impl Default for Limits {
             upstream_idle_max: 256,
             upstream_idle_timeout: Millis::from_secs(1),
             attempts_max: 3,
+            restart_timeout: Millis::from_secs(30),
             http2_streams_max: 256,
             drain_timeout: Millis::from_secs(30),
         }

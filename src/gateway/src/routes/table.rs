@@ -12,12 +12,12 @@ use std::{
 
 use arc_swap::ArcSwap;
 use hyper::HeaderMap;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout_at};
 
 use swell_analysis::Weight;
 use swell_pipeline_file::{AssetGlobs, ProxySettings};
 use swell_records::domain::Hosts;
-use swell_values::{ids::ReleaseId, service::ServiceKey};
+use swell_values::{ids::ReleaseId, service::ServiceKey, units::Millis};
 use swell_wire::{
     desired::StateVersion,
     routing::{
@@ -32,6 +32,7 @@ use crate::{
     instances::{
         balance::{Candidate, Choice, Place},
         endpoint::{Endpoint, InFlight},
+        gap::Gap,
         pools::{Pools, Wanted},
         retry::RetryBudget,
     },
@@ -60,6 +61,8 @@ pub struct LiveService {
     new_has_users: bool,
     /// Instances that take new requests.
     pub pools: Pools,
+    /// Set from the drain of its last instance until another one serves.
+    pub gap: Option<Arc<Gap>>,
     /// The new release of its split, and that release's weight at this gateway.
     pub weight: Option<(ReleaseId, Weight)>,
     pub trial: Option<Arc<LiveTrial>>,
@@ -357,6 +360,18 @@ impl TableHandle {
         }
     }
 
+    /// Waits until `service` has left its gap, for at most `timeout` from the start of that gap.
+    /// Returns whether it has. Returns `false` at once if there is no gap, or no place to wait.
+    pub async fn wait_out_gap(&self, service: &LiveService, timeout: Millis) -> bool {
+        let Some(gap) = &service.gap else { return false };
+        let Some(_place) = gap.enter() else { return false };
+        let mut updates = self.watch();
+        let has_ended = |_: &StateVersion| {
+            self.load().service(&service.key).is_none_or(|current| current.gap.is_none())
+        };
+        timeout_at(gap.deadline(timeout), updates.wait_for(has_ended)).await.is_ok()
+    }
+
     /// Counts the requests and tunnels at this address, whether it still takes new ones or not.
     #[cfg(test)]
     pub fn in_flight(&self, address: SocketAddr) -> usize {
@@ -387,15 +402,19 @@ impl TableHandle {
         let split = route.split.as_deref();
         let region = self.0.place.region.as_str();
         let earlier_trial = before.and_then(|before| before.trial.as_deref());
+        let gap = Gap::of(route, before.and_then(|before| before.gap.as_ref()));
+        // A route has the settings of its instances. Without any, waiting requests keep the last.
+        let mut proxy =
+            before.filter(|_| gap.is_some()).map_or(&route.proxy, |it| &it.proxy).clone();
+        proxy.internal |= route.proxy.internal;
         Arc::new(LiveService {
             key: key.clone(),
-            proxy: route.proxy.clone(),
             asset_globs: match before {
-                Some(before) if before.proxy.assets == route.proxy.assets => {
-                    before.asset_globs.clone()
-                }
-                _ => route.proxy.asset_globs(),
+                Some(before) if before.proxy.assets == proxy.assets => before.asset_globs.clone(),
+                _ => proxy.asset_globs(),
             },
+            proxy,
+            gap,
             has_several_releases: route.releases.len() > 1,
             new_has_users: split.is_some_and(|split| split.weight() > Weight::ZERO),
             pools: self.pools(key, route, endpoints),

@@ -10,6 +10,7 @@ mod https;
 mod limits;
 mod resilience;
 mod responses;
+mod restarts;
 mod split;
 mod state;
 pub(super) mod support;

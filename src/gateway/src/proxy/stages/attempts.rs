@@ -38,8 +38,12 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
 
     // Use the current table. It may have changed while the body was read, or since the last
     // attempt.
-    let (assignment, mut instance) =
+    let (mut assignment, mut instance) =
         proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, &tried);
+    if instance.is_none() && proxy.table.wait_out_gap(service, proxy.limits.restart_timeout).await {
+        (assignment, instance) =
+            proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, &tried);
+    }
     let wanted = assignment.wanted;
     let facts = facts_of(exchange, outgoing, assignment.judged.is_some());
     let mut tally =
