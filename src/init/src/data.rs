@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use crate::{
     draft::{Draft, Service},
     project::Project,
-    render::string,
     text::{capture, captures, file_name, join, matches, parent, quote},
     variables::first_read_by,
 };
@@ -142,23 +141,6 @@ pub fn check_local_state(draft: &mut Draft, web: &mut Service, code: &str) {
              deletes them, unless `data` names their directory"
         ));
     }
-}
-
-/// Shortens the gap in each deploy of a web service with data. Its only instance stops before the
-/// next one starts, so nothing serves while it drains.
-pub fn shorten_interruptions(draft: &mut Draft) {
-    let mut notes = Vec::new();
-    for service in &mut draft.services {
-        if service.data.is_empty() || service.ports.is_empty() {
-            continue;
-        }
-        service.other.insert("stop.drain", string("1s"));
-        notes.push(format!(
-            "each deploy interrupts service.{} while it restarts, because it keeps data",
-            service.name
-        ));
-    }
-    notes.into_iter().for_each(|note| draft.check(note));
 }
 
 /// Reports the services whose command logs to a file, which disappears with a failed instance.

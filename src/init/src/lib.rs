@@ -86,7 +86,6 @@ pub fn propose(view: &dyn View, request: &Request) -> Result<Proposal, Error> {
     if let Some(domain) = &request.domain {
         variables::allow_domain(&mut draft, domain);
     }
-    data::shorten_interruptions(&mut draft);
     data::check_log_files(&mut draft);
 
     let environment = request.environment.as_deref().unwrap_or("production");

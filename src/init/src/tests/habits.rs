@@ -376,6 +376,7 @@ fn only_instance_with_data_is_replaced_without_idle_time() {
 -- app.js
 const notes = new sqlite3.Database('./books/notes.db');
 "#;
-    assert_has(files, &["stop.drain = \"1s\"", "each deploy interrupts service.web"]);
-    assert_lacks(&files.replace("sqlite3", "pg"), "stop.drain");
+    // These two keys make the default drain short.
+    assert_has(files, &["instances = 1", "data.books = "]);
+    assert_lacks(&files.replace("sqlite3", "pg"), "instances = 1");
 }

@@ -309,12 +309,19 @@ impl Service {
         let secrets = section
             .opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX))
             .unwrap_or_default();
-        let drain = if ports.is_empty() { Millis(0) } else { Stop::default().drain };
+        let start = section.or("start", start, |value| value.word(&starts));
+        let instances = section.opt("instances", |value| value.integer(1, INSTANCES_MAX));
+        let instances = instances.map(|count| count as u32);
+        let drain = match (start, instances) {
+            _ if ports.is_empty() => Millis(0),
+            (Start::InPlace, Some(1)) => SOLE_INSTANCE_DRAIN,
+            _ => Stop::default().drain,
+        };
 
         let mut service = Self {
             command: section.or("command", Vec::new(), |value| read_command(&value)),
             args: section.opt("args", read_args),
-            start: section.or("start", start, |value| value.word(&starts)),
+            start,
             env: read_env(&section),
             path: section.or("path", Vec::new(), read_search_path),
             secrets: secrets
@@ -339,9 +346,7 @@ impl Service {
                 .into_iter()
                 .filter_map(|(name, value)| Some((name, value.any_text()?)))
                 .collect(),
-            instances: section
-                .opt("instances", |value| value.integer(1, INSTANCES_MAX))
-                .map(|count| count as u32),
+            instances,
             ports,
             files,
         };
@@ -563,6 +568,9 @@ impl Limits {
     }
 }
 
+/// The default drain of a service whose requests wait while its only instance is replaced.
+const SOLE_INSTANCE_DRAIN: Millis = Millis::from_secs(1);
+
 /// Settings for stopping an instance. The instance first runs for `drain` without getting new
 /// traffic. It then receives `signal`, and SIGKILL if it is still running after `timeout`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -575,7 +583,7 @@ pub struct Stop {
     #[schemars(with = "written_forms::DurationText")]
     pub timeout: Millis,
     /// How long the instance keeps running after gateways have stopped routing to it (0s to 1h).
-    /// Default: 10s, or 0s for a service without ports.
+    /// Default: 10s; 1s for `instances = 1` that starts in place; 0s for a service without ports.
     #[schemars(with = "written_forms::DurationText")]
     pub drain: Millis,
 }

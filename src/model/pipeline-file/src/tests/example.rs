@@ -71,6 +71,18 @@ fn little_is_needed() {
 }
 
 #[test]
+fn drain_is_short_only_where_requests_wait_for_it() {
+    let drain = |more: &str| {
+        let file = parse(&format!("[service.a]\ncommand = ['a']\nports.http = 'auto'\n{more}"));
+        file.service[&"a".parse().unwrap()].stop.drain.0
+    };
+    assert_eq!(drain("instances = 1\ndata = ['rows']"), 1000);
+    assert_eq!(drain("instances = 2\ndata = ['rows']"), 10_000);
+    assert_eq!(drain("instances = 1"), 10_000);
+    assert_eq!(drain("instances = 1\ndata = ['rows']\nstop.drain = '5s'"), 5000);
+}
+
+#[test]
 fn defaults_follow_what_is_said() {
     let file = parse(
         "service.a = { command = ['a'], ports = { http = 80 } }\nservice.b = { command = ['b'] }\nservice.c = { image = 'c:1' }\n[deploy.test]\nstrategy = 'rolling'",
