@@ -81,3 +81,15 @@ fn accessory_starts_before_the_migration_and_restarts_only_on_request() {
     assert_eq!(starts(), 2);
     assert_eq!(migrations(&site, "production"), "2");
 }
+
+#[test]
+fn deploy_whose_accessory_does_not_start_shows_the_output_of_that_accessory() {
+    let site = Site::start(1);
+    test_images::import(&site, "redis");
+    create_shop(&site);
+    upload(&site, 1, &format!("{FILE}command = ['sh', '-c', 'echo no such locale; exit 3']"));
+
+    let output = site.swell(&["deploy", "shop", "--env", "production"]);
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(!output.status.success() && said.contains("| no such locale"), "{said}");
+}

@@ -70,9 +70,7 @@ impl AccessoryRejection {
             Self::Unchanged(_) => {
                 "deploy the changed swell.toml first; to pick up other files, add --force".into()
             }
-            Self::NotStarted { rollout, .. } => {
-                format!("run `swell why {rollout}`; the next deploy tries again")
-            }
+            Self::NotStarted { .. } => "the next deploy tries again".into(),
             Self::StartsEmpty { accessory, release, .. } => format!(
                 "if you want that, run `{} --release {} --allow-empty-data`",
                 apply_command(accessory),

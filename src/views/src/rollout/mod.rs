@@ -11,12 +11,16 @@ use swell_api::{
     traffic::StepView,
 };
 use swell_records::{
+    accessory::AccessoryRejection,
     fleet::{
         Environment,
         observation::{Observation, observation_key},
     },
+    rejection::Rejection,
     release::{Release, release_key},
-    rollout::{Deployment, FailedTarget, Rollout, RolloutHead, RolloutState, deployment_key},
+    rollout::{
+        Deployment, EndReason, FailedTarget, Rollout, RolloutHead, RolloutState, deployment_key,
+    },
     tables::{ReadTables, TablesError, key},
     task::{TaskHistory, TaskRun},
 };
@@ -104,7 +108,8 @@ pub fn full_rollout<T: ReadTables>(
     for number in 0..rollout.plan.waves.len() as u32 {
         view.waves.push(wave(tables, rollout, number)?);
     }
-    for kept in &rollout.failures {
+    let accessory = failed_accessory_start(tables, rollout)?;
+    for kept in &accessory.as_ref().unwrap_or(rollout).failures {
         view.failures.push(failed_target(tables, kept)?);
     }
 
@@ -165,6 +170,19 @@ fn wave<T: ReadTables>(
         failed: target_set(tables, &failed, WAVE_NAMED_MAX)?,
         steps: StepView::all(&planned.steps, &rollout.settings),
     })
+}
+
+/// The rollout of the accessory whose failure to start has canceled `rollout`.
+fn failed_accessory_start<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+) -> Result<Option<Rollout>, TablesError> {
+    let Some(EndReason::Rejected(rejection)) = &rollout.end_reason else { return Ok(None) };
+    let Rejection::Accessory(rejection) = &**rejection else { return Ok(None) };
+    match **rejection {
+        AccessoryRejection::NotStarted { rollout, .. } => Rollout::load(tables, rollout),
+        _ => Ok(None),
+    }
 }
 
 fn slowest<T: ReadTables>(
