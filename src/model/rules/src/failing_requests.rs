@@ -11,10 +11,12 @@ use swell_records::{
     tables::{ReadTables, TablesError, key},
 };
 use swell_values::{
-    ids::{FlagName, ReleaseId, RolloutId},
+    ids::{FlagName, PipelineName, ReleaseId, RolloutId},
     units::{Millis, Timestamp},
 };
 use swell_wire::routing::traffic::{RECENT_WINDOW, RecentTotals};
+
+use crate::accessory::failed_accessory;
 
 /// Number of requests without an error from which a release counts as sound.
 const SOUND_REQUESTS_MIN: u64 = 3;
@@ -117,6 +119,8 @@ pub enum Advice {
     UndoFlag(FlagName),
     /// This rollout is already going back.
     AwaitRollback(RolloutId),
+    /// This accessory does not serve, or has just restarted after a failure.
+    CheckAccessory(PipelineName),
     /// Both releases of a rollout fail, so the cause is probably in neither.
     FindSharedCause,
     /// There is no release to go back to, or an irreversible release is in the way.
@@ -137,6 +141,22 @@ impl Advice {
             return Ok(Self::RestoreInstances);
         }
 
+        let advice = Self::of_releases(tables, deployment, fault)?;
+        // A guess at the release gives way to a known failure of what it depends on.
+        let is_guess =
+            matches!(advice, Self::FindSharedCause | Self::DeployFix { .. } | Self::RollBack);
+        if is_guess && let Some(accessory) = failed_accessory(tables, deployment)? {
+            return Ok(Self::CheckAccessory(accessory));
+        }
+        Ok(advice)
+    }
+
+    /// The advice if the cause is in a release or a flag.
+    fn of_releases<T: ReadTables>(
+        tables: &T,
+        deployment: &Deployment,
+        fault: Option<RequestFault>,
+    ) -> Result<Self, TablesError> {
         if let Some(advice) = Self::of_watches(deployment) {
             return Ok(advice);
         }

@@ -303,6 +303,10 @@ pub(crate) fn advice(advice: &Advice, deployment: &DeploymentId) -> String {
             watch::undo_hint(deployment, flag.as_str())
         ),
         Advice::AwaitRollback(id) => format!("a rollback is running; see `swell status {id}`"),
+        Advice::CheckAccessory(accessory) => format!(
+            "its accessory {accessory} is down or has restarted; run `swell why {accessory}` and \
+             `swell logs {accessory} --env {environment}` before you change the release"
+        ),
         Advice::FindSharedCause => format!("both releases fail; look for a shared cause in {logs}"),
         Advice::DeployFix { irreversible: Some(release) } => {
             format!("{release} is irreversible, so do not roll back; read {logs}, and deploy a fix")

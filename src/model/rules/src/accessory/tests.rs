@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
+    condition::ConditionKind,
     fleet::{
         EnvironmentAction, FleetAction,
         observation::{Observation, Progress, observation_key},
@@ -25,7 +26,9 @@ use swell_values::{
 use super::{Changes, Standing, statuses};
 use crate::{
     assignment::desired,
+    condition::find_in_state,
     detachment::{Comparison, StoppedJobs, attachable},
+    failing_requests::Advice,
     health::DeploymentHealth,
     names::Participant,
     placement::{data_targets, due_actions},
@@ -162,6 +165,50 @@ fn accessory_that_does_not_start_cancels_the_deploy_and_the_next_one_tries_again
     let again = world.start(&name("shop@1"), Purpose::Deploy).unwrap();
     settle(&mut world);
     assert_eq!(outcome(&mut world, again), "deployed");
+}
+
+#[test]
+fn failed_first_start_is_reported_until_the_next_try_serves() {
+    let is_reported = |world: &World| {
+        let found = find_in_state(&world.tables, world.now).unwrap();
+        found.iter().any(|finding| finding.kind == ConditionKind::FirstDeployFailed)
+    };
+    let mut world = fleet();
+    let first = request(&mut world, 1, DB);
+    world.drive(first);
+    fail(&mut world);
+    world.drive(first);
+    assert!(is_reported(&world));
+
+    let again = world.start(&name("shop@1"), Purpose::Deploy).unwrap();
+    world.drive(again);
+    let start = world.accessory("db").next.unwrap();
+    world.begin(start);
+    assert!(is_reported(&world), "nothing serves yet");
+    settle(&mut world);
+    assert!(!is_reported(&world));
+}
+
+#[test]
+fn failed_accessory_is_suspected_before_the_release_until_it_has_been_steady() {
+    let advice = |world: &World| Advice::of(&world.tables, &world.deployment()).unwrap();
+    let suspicion = Advice::CheckAccessory(name("shop+db"));
+    let mut world = running();
+    assert_eq!(deploy(&mut world, 2, DB), "deployed");
+    assert_eq!(advice(&world), Advice::RollBack);
+
+    let db = world.accessory("db");
+    let mut seen: Observation = world.get(observation_key(&db.id(), home(&db)));
+    world.report_all(home(&db), Progress::Unhealthy);
+    assert_eq!(advice(&world), suspicion);
+
+    seen.report.instances[0].restarts = 1;
+    world.ok(world.reports(vec![(seen.target, seen.report)]));
+    assert_eq!(advice(&world), suspicion);
+
+    world.now = world.now.plus(Millis::from_secs(300));
+    set_password(&mut world);
+    assert_eq!(advice(&world), Advice::RollBack);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub(super) fn find<T: ReadTables>(
     health: &DeploymentHealth,
 ) -> Result<Vec<Finding>, TablesError> {
     let id = deployment.id();
-    let mut found = Vec::from_iter(failed_first_deploy(deployment));
+    let mut found = Vec::from_iter(failed_first_deploy(deployment, health));
     found.extend(held_traffic(deployment));
     for kind in [ConditionKind::DataAtRisk, ConditionKind::LayerFull] {
         found.extend(warned_instances(tables, deployment, health, kind)?);
@@ -135,9 +135,12 @@ fn held_traffic(deployment: &Deployment) -> Option<Finding> {
     Some(Finding::of_deployment(&id, "traffic", ConditionKind::TrafficHeld, cause))
 }
 
-fn failed_first_deploy(deployment: &Deployment) -> Option<Finding> {
+/// This lasts through the next try, until that serves or has a condition of its own.
+fn failed_first_deploy(deployment: &Deployment, health: &DeploymentHealth) -> Option<Finding> {
     let last = deployment.history.first()?;
-    if last.end != RolloutState::RolledBack || deployment.is_in_use() || deployment.next.is_some() {
+    let is_deployed = deployment.stable.is_some() || deployment.is_detached();
+    let serves = health.services.values().any(|service| service.serving > 0);
+    if last.end != RolloutState::RolledBack || is_deployed || serves || health.state().is_broken() {
         return None;
     }
 
