@@ -134,6 +134,10 @@ pub(crate) fn change_sentence(change: &InstanceChange) -> String {
         parts.push(format!("stops {} once the new ones serve", instances(change.stops)));
     } else if change.stops > 0 && change.still_serving == 0 {
         parts.push(format!("stops {}, and no other serves", instances(change.stops)));
+        let pipeline = &change.deployment.pipeline;
+        if pipeline.is_accessory() {
+            parts.push(format!("is then missing to every instance of {}", pipeline.owner()));
+        }
     } else if change.stops > 0 {
         parts.push(format!(
             "stops {}, and keeps {} serving",

@@ -545,7 +545,10 @@ fn pending_accessories(secret: &SecretView) -> Vec<String> {
     let mut lines = Vec::new();
     for (name, environment) in outdated(secret).into_iter().filter(|(name, _)| is_accessory(name)) {
         let apply = format!("swell accessory apply {name} --env {environment}");
-        lines.push(format!("{name} keeps an older version until you run `{apply}`"));
+        lines.push(format!(
+            "{name} keeps an older version until you run `{apply}`; a database also needs a new \
+             password set inside it, as with ALTER ROLE, and so does every secret with its URL"
+        ));
     }
     lines
 }

@@ -78,11 +78,12 @@ impl PlacementRejection {
         match self {
             Self::Outage { .. } => {
                 "let another target run the service first, or accept the outage with \
-                 --allow-outage"
+                 --allow-outage; together with --dry-run, that lists everything that stops"
                     .into()
             }
             Self::BoundOutage { .. } => {
-                "accept with --allow-outage that the instance is down until the target returns"
+                "accept with --allow-outage that the instance is down until the target returns; \
+                 together with --dry-run, that lists everything that stops"
                     .into()
             }
             Self::DataNotSelected { deployment, service, target } => format!(
