@@ -93,13 +93,13 @@ fn keep_file(project: &Project<'_>, draft: &mut Draft, web: &mut Service, path: 
     let folder = parent(path);
     let has_code = project.content_of(folder).iter().any(|file| matches(SOURCE_FILE, file));
     if path.contains("..") || path.starts_with('/') && folder.is_empty() {
-        draft.check(not_kept(path));
+        draft.check_code(not_kept(path));
     } else if path.starts_with('/') {
         web.keep(folder);
     } else if !folder.is_empty() && !has_code {
         web.keep(&format!("./{folder}"));
     } else if draft.build.package.is_empty() {
-        draft.check(not_kept(path));
+        draft.check_code(not_kept(path));
     } else {
         // The directory holds code, so only a link can lead the file elsewhere.
         let up = "../".repeat(path.matches('/').count());
@@ -110,7 +110,7 @@ fn keep_file(project: &Project<'_>, draft: &mut Draft, web: &mut Service, path: 
             format!("ln -s {up}.sqlite/{name} {link}"),
         ]);
         web.keep("./.sqlite");
-        draft.check(format!(
+        draft.check_code(format!(
             "the SQLite file seems to be ./{path}; correct the link in [package] if not"
         ));
     }
@@ -130,13 +130,13 @@ pub fn check_local_state(draft: &mut Draft, web: &mut Service, code: &str) {
     let has_default_store = code.contains("express-session") && !matches(r"\bstore *[:,}]", code);
     if has_default_store || matches(LOCAL_SESSIONS, code) {
         web.instances = Some(1);
-        draft.check(format!(
+        draft.check_code(format!(
             "service.{name} gets one instance, and each deploy ends its sessions, until the code \
              stores them in a database"
         ));
     }
     if web.data.is_empty() && matches(WRITES_FILE, code) {
-        draft.check(format!(
+        draft.check_code(format!(
             "the code of service.{name} writes files: each instance has its own, and each deploy \
              deletes them, unless `data` names their directory"
         ));

@@ -29,6 +29,8 @@ pub struct Draft {
     pub secrets: Secrets,
     /// Guesses that may be wrong, and settings that are missing.
     pub checks: Vec<String>,
+    /// Those of `checks` that follow from the code, and so hold however it is built and started.
+    pub code_checks: Vec<String>,
     /// Files and keys that had no effect.
     pub unused: Vec<String>,
     /// Variables that the project knows, and that were given no value.
@@ -39,6 +41,13 @@ impl Draft {
     /// Asks the user to check something.
     pub fn check(&mut self, note: impl Into<String>) {
         add_once(&mut self.checks, note.into());
+    }
+
+    /// Asks the user to check something that follows from the application's code.
+    pub fn check_code(&mut self, note: impl Into<String>) {
+        let note = note.into();
+        self.code_checks.push(note.clone());
+        self.check(note);
     }
 
     /// Tells the user that something had no effect.

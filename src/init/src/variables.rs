@@ -164,7 +164,7 @@ pub fn allow_own_hosts(
     separator: &str,
 ) {
     service.set(name, [&OWN_HOSTS, others].concat().join(separator));
-    draft.check(format!("env.{name}: {ADD_HOST}"));
+    draft.check_code(format!("env.{name}: {ADD_HOST}"));
 }
 
 /// Adds `domain` to each list that [`allow_own_hosts`] has made.

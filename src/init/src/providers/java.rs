@@ -106,7 +106,7 @@ pub(super) fn habits(app: &mut App<'_>) -> bool {
         app.web.probe.path = Some("/actuator/health".to_owned());
     }
     if app.depends_on("h2|hsqldb") {
-        app.draft.check("the project has an embedded database, whose data each deploy loses");
+        app.draft.check_code("the project has an embedded database, whose data each deploy loses");
     } else {
         app.implied.push("SPRING_DATASOURCE_URL");
     }

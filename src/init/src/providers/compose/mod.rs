@@ -44,8 +44,6 @@ const TOOL_COMMANDS: &str = r"\bcelery\b.* flower( -|$)|^(flower|rq-dashboard|ju
 const LANGUAGES: &str = "^(node|python|ruby|golang|php|rust|maven|gradle|composer|bun|openjdk)$";
 /// Variables with which a framework accepts the hosts and the headers that a gateway sends.
 const FOR_GATEWAY: &str = "HOSTS|^FORWARDED_|^PROTOCOL_HEADER$";
-/// The notes on a framework that still apply if Compose says how the application runs.
-const ALSO_IN_COMPOSE: &str = "HOSTS|SQLite|DEBUG|behind a gateway|each deploy";
 
 /// Converts the project's Compose file.
 pub(super) fn draft(project: &Project<'_>) -> Outcome {
@@ -490,8 +488,9 @@ impl Converter<'_> {
         if let Some(main) = draft.services.iter_mut().find(|it| it.name == service) {
             data::check_local_state(&mut app.draft, main, &app.code);
         }
-        let notes = app.draft.checks.iter().filter(|note| matches(ALSO_IN_COMPOSE, note));
-        notes.for_each(|note| draft.check(note));
+        for note in &app.draft.code_checks {
+            draft.check(note);
+        }
         if has_database
             && draft.tasks.is_empty()
             && draft.services.iter().any(|it| it.name == service)

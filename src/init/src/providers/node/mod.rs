@@ -195,10 +195,10 @@ fn check_trust_in_gateway(app: &mut App<'_>, package: &Package) {
     let remedy = "behind a gateway, until the code has app.set('trust proxy', 1)";
     let has_secure_cookie = matches(r"cookie: *\{[^}]*secure: *[^f ]", &app.code);
     if package.has("express-session") && has_secure_cookie {
-        app.draft.check(format!("LOGINS FAIL {remedy}"));
+        app.draft.check_code(format!("LOGINS FAIL {remedy}"));
     }
     if package.has("express-rate-limit") {
-        app.draft.check(format!("ALL VISITORS SHARE ONE RATE LIMIT {remedy}"));
+        app.draft.check_code(format!("ALL VISITORS SHARE ONE RATE LIMIT {remedy}"));
     }
 }
 

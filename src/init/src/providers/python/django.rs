@@ -118,12 +118,15 @@ fn turn_off_debug(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&s
         }
         None if matches("^DEBUG *= *True", &statements) && !statements.contains("False") => {
             if !app.is_scripted() {
-                return app.draft.check("VISITORS SEE YOUR CODE: the settings have DEBUG = True");
+                return app
+                    .draft
+                    .check_code("VISITORS SEE YOUR CODE: the settings have DEBUG = True");
             }
             overrides.push("DEBUG = False");
             if stores_uploads(app) {
-                app.draft
-                    .check("without DEBUG, Django serves no uploads: add a view for MEDIA_URL");
+                app.draft.check_code(
+                    "without DEBUG, Django serves no uploads: add a view for MEDIA_URL",
+                );
             }
         }
         _ => {}
@@ -146,8 +149,9 @@ fn allow_hosts(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&str>
     } else {
         let host = hosts.iter().rfind(|host| *host != "*").map_or("localhost", String::as_str);
         app.web.probe.host = Some(host.trim_start_matches('.').to_owned());
-        app.draft
-            .check("Django refuses each host that ALLOWED_HOSTS lacks: add yours to the settings");
+        app.draft.check_code(
+            "Django refuses each host that ALLOWED_HOSTS lacks: add yours to the settings",
+        );
     }
 }
 
