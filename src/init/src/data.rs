@@ -25,6 +25,12 @@ const WRITES_FILE: &str = concat!(
     r"\b((write|append|output)File(Sync)?|createWriteStream|write_(text|bytes))\(|",
     r#"\bopen\(.*, *(mode=)?["'][wa]b?["']"#,
 );
+/// The files that may pin the version of a Python package.
+const PYTHON_DEPENDENCIES: [&str; 4] =
+    ["requirements.txt", "pyproject.toml", "poetry.lock", "uv.lock"];
+/// Flask-SQLAlchemy before version 3, as a requirement or in a lock file.
+const OLD_SQLALCHEMY: &str =
+    r#"(?i)flask[-_]sqlalchemy(\s*([=~]=\s*[0-2]\.|<\s*3)|"\s+version = "[0-2]\.)"#;
 /// The option of a command that names its log file.
 const LOG_FILE: &str = r"--(?:error-)?log-?file[= ]([\w./][^\s;]*)";
 /// Files that a data directory would freeze at their first version.
@@ -64,17 +70,20 @@ fn keep_database(
             let file = web.kept_file(name);
             web.set(&variable, format!("{scheme}{file}"));
         }
-        // Flask-SQLAlchemy puts a relative path into the instance folder.
-        None if statement.contains("instance_path")
-            || matches(r#"SQLALCHEMY_DATABASE_URI.*["']sqlite:///\w"#, statement) =>
-        {
-            web.keep("./instance");
-        }
+        None if is_in_instance_folder(project, statement) => web.keep("./instance"),
         None => {
             let folder = capture(r#"\bdir(?:ectory)?: *["']([\w./-]*[\w.])/?["']"#, statement);
             keep_file(project, draft, web, &join(&folder.unwrap_or_default(), path));
         }
     }
+}
+
+/// Whether `statement` opens a file in Flask's instance folder. Flask-SQLAlchemy has put a relative
+/// path there since version 3, and beside the application before.
+fn is_in_instance_folder(project: &Project<'_>, statement: &str) -> bool {
+    let is_relative = matches(r#"SQLALCHEMY_DATABASE_URI.*["']sqlite:///\w"#, statement);
+    let dependencies = project.read_all(&PYTHON_DEPENDENCIES);
+    statement.contains("instance_path") || is_relative && !matches(OLD_SQLALCHEMY, &dependencies)
 }
 
 /// The line of `code` that has `path` in a string, with the lines that it continues.

@@ -249,6 +249,10 @@ fn sql_url(
     let driver = match usual {
         "postgresql" if has_sqlalchemy && has("asyncpg") => "+asyncpg",
         "postgresql" if has_sqlalchemy && !has("psycopg2") => "+psycopg",
+        // SQLAlchemy 2.1 no longer takes this driver by default.
+        "postgresql" if has("(?i)flask.sqlalchemy") && !has(r"(?im)^sqlalchemy==(1|2\.0)\.") => {
+            "+psycopg2"
+        }
         "mysql" if has_sqlalchemy && has("(?i)pymysql") => "+pymysql",
         "mysql" if has("gem .mysql2") => "2",
         _ => "",

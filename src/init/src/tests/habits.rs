@@ -380,3 +380,32 @@ const notes = new sqlite3.Database('./books/notes.db');
     assert_has(files, &["instances = 1", "data.books = "]);
     assert_lacks(&files.replace("sqlite3", "pg"), "instances = 1");
 }
+
+#[test]
+fn sqlite_file_is_kept_where_the_version_of_flask_sqlalchemy_puts_it() {
+    let files = r#"
+-- requirements.txt
+Flask
+Flask-SQLAlchemy==2.4.4
+-- app.py
+app = Flask(__name__)
+app.config['SQLALCHEMY_DATABASE_URI'] = 'sqlite:///tasks.db'
+"#;
+    assert_has(files, &["ln -s .sqlite/tasks.db"]);
+    assert_has(&files.replace("2.4.4", "3.1.1"), &["keeps ./instance"]);
+}
+
+#[test]
+fn url_names_psycopg2_unless_sqlalchemy_is_old_enough_to_assume_it() {
+    let files = r#"
+-- requirements.txt
+Flask
+Flask-SQLAlchemy
+psycopg2-binary
+-- app.py
+app = Flask(__name__)
+app.config['SQLALCHEMY_DATABASE_URI'] = os.environ['DATABASE_URL']
+"#;
+    assert_has(files, &["postgresql+psycopg2://"]);
+    assert_has(&files.replace("psycopg2-", "SQLAlchemy==2.0.9\npsycopg2-"), &["postgresql://"]);
+}
