@@ -15,6 +15,15 @@ const SCRIPT_CHARS_MAX: usize = 60;
 /// How much of the end of a failed phase's output is searched for the cause, in bytes.
 pub(super) const SEARCHED_BYTES: usize = 64 << 10;
 
+/// What programs print when they do not trust the authority of a host's certificate.
+const UNTRUSTED: [&str; 5] = [
+    "CERTIFICATE_VERIFY_FAILED",
+    "self-signed certificate in certificate chain",
+    "SELF_SIGNED_CERT_IN_CHAIN",
+    "unable to get local issuer certificate",
+    "certificate signed by unknown authority",
+];
+
 /// What programs print when they cannot look up or reach any host.
 const NO_NETWORK: [&str; 6] = [
     "Could not resolve host",
@@ -192,6 +201,9 @@ fn hint_of_exit(outcome: &Outcome, phase: Phase, output: &str) -> String {
         // A build without any network is refused by the kernel, which records no host.
         _ if NO_NETWORK.iter().any(|words| output.contains(words)) => {
             "it tried to use the network: a build reaches only the hosts that [build].network lists"
+        }
+        _ if UNTRUSTED.iter().any(|words| output.contains(words)) => {
+            "it does not trust a host's certificate: if your site has its own authority, name it in the runner's [network].ca_file"
         }
         _ => match first_cause(&output.replace(PIP_HEADING, "")) {
             Some(cause) => return format!("its output says: {cause}"),
@@ -391,6 +403,7 @@ mod tests {
         let error = "make: *** No rule to make target 'all'.  Stop.";
         assert_eq!(hint(error), format!("its output says: {error}"));
         assert!(hint("curl: (6) Could not resolve host: example.org").contains("[build].network"));
+        assert!(hint("[SSL: CERTIFICATE_VERIFY_FAILED]\nERROR: No matching").contains("ca_file"));
     }
 
     #[test]

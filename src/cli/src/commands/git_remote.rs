@@ -29,7 +29,18 @@ pub struct GitRemoteArgs {
 /// Runs `swell git-remote`. Git's helper replaces this process, so this returns only a failure.
 pub async fn run(context: &Context, args: GitRemoteArgs) -> Result<Exit> {
     let client = context.client()?;
-    client.send(api::get_repository(args.repository.as_str())).await?;
+    match client.send(api::get_repository(args.repository.as_str())).await {
+        Ok(_) => {}
+        // The remote has its own address, so the usual advice on SWELL_ADDR would not help.
+        Err(error) if error.code == "unreachable" => {
+            return Err(Failure::from(error).hint(format!(
+                "check `systemctl status swell-server` on the servers; if they have moved, run \
+                 `git remote remove {}`, and `swell launch` with their new address",
+                args.remote
+            )));
+        }
+        Err(error) => return Err(error.into()),
+    }
     let url = format!("{}/git/{}", client.addr(), args.repository);
     let token = credentials::find(&context.settings, &context.var)?.unwrap_or_default();
 

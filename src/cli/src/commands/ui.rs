@@ -18,5 +18,12 @@ pub async fn run(context: &Context) -> Result<Exit> {
         .output
         .result(&json!({ "url": url, "expires_at": expires_at }), || format!("{url}\n"))?;
     context.output.progress("this link signs one browser in as you, once, within ten minutes");
+    if (context.var)("SSH_CONNECTION").is_some()
+        && let Some(port) = client.addr().strip_prefix("http://127.0.0.1:")
+    {
+        context.output.progress(format!(
+            "to open it on your own computer, log in with `ssh -L {port}:127.0.0.1:{port}`"
+        ));
+    }
     Ok(Exit::Done)
 }

@@ -333,6 +333,10 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
         Open::Known(RolloutState::Canceled) => {
             format!("{release} was not deployed to {environment}")
         }
+        // Every rollout begins in this state, even if nothing is in its way.
+        Open::Known(RolloutState::Blocked) => {
+            return format!("{id}: {release} to {environment}: not started yet");
+        }
         _ if rollout.total == 0 => {
             return format!("{id}: {release} to {environment}: {}", rollout.state);
         }

@@ -47,6 +47,10 @@ async fn link_to_the_dashboard_is_alone_on_standard_output_and_names_the_server_
     let said = typed(&servers, &["ui"]).run().await;
     assert_eq!(said.out, format!("{url}\n"));
     assert!(said.err.contains("once, within ten minutes"), "{said:?}");
+    assert!(!said.err.contains("ssh"), "{said:?}");
+    let over_ssh = [("SWELL_TOKEN", "swell_developer_1"), ("SSH_CONNECTION", "a 1 b 22")];
+    let said = typed_with(&servers, &["ui"], &over_ssh).run().await;
+    assert!(said.err.contains("`ssh -L "), "{said:?}");
     assert_eq!(
         typed(&servers, &["ui", "--json"]).run().await.json(),
         json!({ "url": url, "expires_at": 600_000 })
