@@ -86,7 +86,7 @@
       {
         name: "Error rate",
         value: orDash(traffic && errorShare(traffic), percent),
-        note: traffic ? `${plural(traffic.errors, "error")}${unusualNote(traffic)} in releases that still serve` : undefined,
+        note: traffic ? `${plural(traffic.errors, "error")}${unusualNote(traffic)}, without former releases` : undefined,
       },
       { name: "Latency, p99", value: orDash(traffic?.p99_ms, latency) },
     ];

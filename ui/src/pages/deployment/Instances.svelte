@@ -30,8 +30,10 @@
           <tr>
             <th scope="row"><a href={to.target(name)}>{name}</a></th>
             <td class="nowrap">
-              {instance?.release ?? "–"}
-              {#if instance && stable && numberOf(instance.release) > numberOf(stable)}<span class="new tag">new</span>{/if}
+              {instance && !instance.idle ? instance.release : "–"}
+              {#if instance && !instance.idle && stable && numberOf(instance.release) > numberOf(stable)}<span class="new tag">
+                  new
+                </span>{/if}
             </td>
             <td>
               <span class="row wrap">

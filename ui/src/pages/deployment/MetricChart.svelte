@@ -65,7 +65,7 @@
   <figcaption>
     <p class="row muted small">
       <span class="grow">{figure.title}</span>
-      {#if chosen !== null}<span class="figures">{hourAndMinute(point.at)}</span>{/if}
+      <span class="figures">{hourAndMinute(point.at)}</span>
     </p>
     <p class="truncate figures"><strong>{orDash(value, figure.format)}</strong> <span class="muted small">{note}</span></p>
   </figcaption>

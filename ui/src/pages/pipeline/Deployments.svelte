@@ -66,7 +66,7 @@
                 {#if stable}<ReleaseCommit release={stable} />{/if}
                 <p class="muted small clamp">
                   {health.summary}{traffic?.requests
-                    ? ` · ${orDash(errorShare(traffic), percent)} errors${unusualNote(traffic)} in the last minute of what serves now`
+                    ? ` · ${orDash(errorShare(traffic), percent)} errors${unusualNote(traffic)} in the last minute`
                     : ""}
                 </p>
               </section>
