@@ -94,9 +94,16 @@ fn hint(comparison: &Comparison) -> String {
     } else {
         String::new()
     };
+    // Without a release, a deploy takes the newest one, which may be quarantined or held back.
+    let release = match (comparison.running.as_slice(), &comparison.recorded) {
+        ([(running, _)], Some(recorded)) if running == recorded && !pipeline.is_accessory() => {
+            format!(" --release {}", recorded.number)
+        }
+        _ => String::new(),
+    };
     format!(
         "{create}repeat later pushes and changes of secrets, {deploy_owner}and run \
-         `swell {verb} {pipeline} -e {environment}`{effect}; or undeploy it"
+         `swell {verb} {pipeline} -e {environment}{release}`{effect}; or undeploy it"
     )
 }
 

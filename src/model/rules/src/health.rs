@@ -25,6 +25,7 @@ use swell_values::{
 };
 
 use crate::{
+    detachment::expected_services,
     placement::{AssignedInstances, AssignedService, CountChange, Reported},
     routing::coverage::lacks_gateway,
 };
@@ -130,6 +131,12 @@ impl DeploymentHealth {
                 of_service.starting += of_service.wanted - of_service.placed;
             }
             health.services.insert(name, of_service);
+        }
+        for name in expected_services(tables, deployment)? {
+            health
+                .services
+                .entry(name)
+                .or_insert(ServiceHealth { wanted: 1, ..Default::default() });
         }
         Ok(health)
     }

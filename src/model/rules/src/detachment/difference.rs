@@ -6,6 +6,7 @@ use roaring::RoaringBitmap;
 use swell_records::{
     cluster::Cluster,
     fleet::{TargetByName, existing_of, lost, members},
+    release::{Release, release_key},
     restore::{Detachment, Restore},
     rollout::{Deployment, SAMPLE_NAMES_MAX, TargetSample},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
@@ -100,6 +101,24 @@ pub(super) fn differences<T: ReadTables>(
     found.extend(detachment.lost_secrets.keys().cloned().map(Difference::Secret));
     found.extend(detachment.was_migrating.then_some(Difference::Migration));
     Ok(found)
+}
+
+/// The services that a detached deployment should have instances of, because the fleet still runs
+/// the release of the backup. Empty while a target that could have an instance has not reported.
+pub(crate) fn expected_services<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Vec<ServiceName>, TablesError> {
+    let Some(detachment) = &deployment.detached else { return Ok(Vec::new()) };
+    let Some(stable) = &detachment.stable else { return Ok(Vec::new()) };
+    let members = members(tables, &deployment.environment)?;
+    let (silent, strangers) = unsurveyed(tables, detachment, &members)?;
+    let is_known = silent.is_empty() && strangers.is_empty() && !detachment.has_lost_release;
+    if !is_known || !placement::running(tables, deployment)?.keys().eq([stable]) {
+        return Ok(Vec::new());
+    }
+    let release: Option<Release> = tables.get(&release_key(stable))?;
+    Ok(release.into_iter().flat_map(|release| release.file.service.into_keys()).collect())
 }
 
 /// The members that have joined since the restore and do not have the deployment. They say nothing

@@ -6,6 +6,7 @@ mod comparison;
 mod difference;
 pub(crate) mod rules;
 
+pub(crate) use self::difference::expected_services;
 pub use self::{
     comparison::{Comparison, StoppedJobs},
     difference::{Difference, attachable},

@@ -9,6 +9,7 @@ use swell_records::{
         EnvironmentAction, FleetAction, connected,
         observation::{InstanceObserved, InstanceState, Progress, Report},
     },
+    health::HealthState,
     release::{Release, release_key},
     restore::{Consent, HeldRelease, HeldService, Inventory, MigrationChoice, RestoreAction},
     rollout::{DeployOptions, Purpose, RolloutAction, RolloutState},
@@ -26,6 +27,7 @@ use swell_values::{
 use crate::{
     assignment::desired,
     detachment::{Comparison, Difference, attach, attachable, has_stale_reports},
+    health::DeploymentHealth,
     testing::{FILE, World, artifact, commit},
 };
 
@@ -258,6 +260,20 @@ fn cordoned_target_keeps_its_lost_release_through_the_first_deploy() {
 
     world.ok(FleetAction::Uncordon { name: target });
     assert_eq!((world.assigned(1), kept(&world, 1)), (Some(release), vec![]));
+}
+
+#[test]
+fn detached_service_is_down_once_no_target_that_could_have_it_has_an_instance() {
+    let (mut world, _) = restored(DATABASE);
+    let is_down = |world: &World| {
+        let health = DeploymentHealth::of(&world.tables, &world.deployment(), &world.members());
+        health.unwrap().state() == HealthState::Down
+    };
+    survey(&mut world, 0, &shop(), "shop@1", &PipelineFile::default());
+    assert!(!is_down(&world));
+
+    world.ok(RestoreAction::SurveyTarget { target: 1, inventory: Inventory::default() });
+    assert!(is_down(&world));
 }
 
 #[test]
