@@ -60,7 +60,7 @@ pub async fn create(
         };
 
         let deployment = Deployment::load(view, &DeploymentId::new(&pipeline, &environment))?;
-        let traffic = recent.of_serving_releases(&deployment).figures().into();
+        let traffic = recent.last_minute(&deployment);
         let planned = planned_for_traffic(view, &environment, &release, purpose, Some(traffic))?;
         let release = releases::of(view, &release)?;
         let pipeline: Option<Pipeline> = view.get(&key(pipeline.as_str()))?;

@@ -29,6 +29,15 @@ pub enum RequestFault {
     },
 }
 
+/// The requests of the last minute, on which the bakes of a deploy depend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastMinute {
+    /// All requests. A site is no less busy because its traffic has just moved to another release.
+    pub requests: u64,
+    /// Those that did not go to a release which has lost its traffic since.
+    pub serving: FailureRate,
+}
+
 /// A number of requests, and how many of them failed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureRate {

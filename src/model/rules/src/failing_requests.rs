@@ -2,16 +2,18 @@
 
 use swell_analysis::{Figures, health_figures, is_failing};
 use swell_records::{
+    cluster::Cluster,
     failing_requests::{FailingRequests, RequestFault},
     fleet::EnvironmentAction,
     rollout::{
-        Deployment, Purpose, RestartState, RolloutHead, default_goal, irreversible_since,
+        Deployment, PastRollout, Purpose, RolloutHead, RolloutState, Unsplit, default_goal,
+        irreversible_since,
         watch::{ReturnCause, WatchOutcome},
     },
-    tables::{ReadTables, TablesError, key},
+    tables::{ReadTables, Tables, TablesError, key},
 };
 use swell_values::{
-    ids::{FlagName, PipelineName, ReleaseId, RolloutId},
+    ids::{DeploymentId, FlagName, PipelineName, ReleaseId, RolloutId},
     units::{Millis, Timestamp},
 };
 use swell_wire::routing::traffic::{RECENT_WINDOW, RecentTotals};
@@ -24,8 +26,10 @@ const SOUND_REQUESTS_MIN: u64 = 3;
 /// Time after which a request is in no gateway's report any more.
 const REPORTED_FOR: Millis = Millis(RECENT_WINDOW.0 + 15_000);
 
-/// Time that is allowed for a restart, whose end is not recorded.
-const RESTART_TAKES: Millis = Millis::from_secs(60);
+/// How long a reboot or a restart explains failed requests.
+const RESTART_EXPLAINS_FOR: Millis = Millis::from_secs(120);
+/// Reboots within this time count as one, so that those of a whole fleet cause few writes.
+const REBOOT_PRECISION: Millis = Millis::from_secs(30);
 
 /// Returns the action which records that too many requests to `deployment` have begun or ceased to
 /// fail, judged by the last minute. Returns `None` if state is already up to date.
@@ -60,7 +64,7 @@ fn judge(
         let figures = health_figures(totals, before.is_some());
         match release {
             Some(release) => releases.push((release, figures)),
-            None if has_replaced_instances(deployment, now) => continue,
+            None if has_just_started(deployment, now) => continue,
             None => unserved = figures.errors,
         }
         all.requests = all.requests.saturating_add(figures.requests);
@@ -80,16 +84,13 @@ fn judge(
     Some(FailingRequests { requests: all.requests, errors: all.errors, fault })
 }
 
-/// Whether the last minute may include a first start, or a start in place. A service has no
-/// instance for a moment then, as it was asked to. If that lasts, its health says that it is down.
-fn has_replaced_instances(deployment: &Deployment, now: Timestamp) -> bool {
-    let is_recent = |end: Timestamp| now.since(end) < REPORTED_FOR;
-    let has_restarted = deployment.restart.as_ref().is_some_and(|restart| {
-        restart.state == RestartState::Restarting || is_recent(restart.at.plus(RESTART_TAKES))
-    });
-    let has_deployed = deployment.history.first().is_some_and(|past| is_recent(past.at));
-
-    deployment.rollout.is_some() || has_deployed || has_restarted
+/// Whether requests without an instance may be from before a first start, or from a gap that a
+/// successful deploy has closed. If a service stays without instances, its health says so.
+fn has_just_started(deployment: &Deployment, now: Timestamp) -> bool {
+    let is_recent_deploy = |past: &PastRollout| {
+        past.end == RolloutState::Deployed && now.since(past.at) < REPORTED_FOR
+    };
+    deployment.stable.is_none() || deployment.history.first().is_some_and(is_recent_deploy)
 }
 
 fn blame(releases: &[(&ReleaseId, Figures)]) -> RequestFault {
@@ -104,11 +105,28 @@ fn blame(releases: &[(&ReleaseId, Figures)]) -> RequestFault {
     RequestFault::Release { number: release.number, is_other_sound }
 }
 
+/// Records that a target of the deployment `id` has rebooted.
+pub(crate) fn note_reboot<T: Tables>(
+    tables: &mut T,
+    id: &DeploymentId,
+    now: Timestamp,
+) -> Result<(), TablesError> {
+    let mut deployment = Deployment::load(tables, id)?;
+    let is_noted = deployment.rebooted_at.is_some_and(|at| now.since(at) < REBOOT_PRECISION);
+    if is_noted || deployment.stable.is_none() {
+        return Ok(());
+    }
+    deployment.rebooted_at = Some(now);
+    tables.put(&deployment)
+}
+
 /// What would help a deployment whose instances or requests fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Advice {
     /// Requests found no instance, which another release would not change.
     RestoreInstances,
+    /// Requests find no instance, while this rollout replaces the old ones.
+    AbortRollout(RolloutId),
     /// The old release fails, and the release of this rollout does not.
     Promote(RolloutId),
     /// The old release fails, and too little is known about the release of this rollout.
@@ -119,6 +137,8 @@ pub enum Advice {
     UndoFlag(FlagName),
     /// This rollout is already going back.
     AwaitRollback(RolloutId),
+    /// A target has just rebooted, and the requests that were sent to it count as failed.
+    AwaitReboot,
     /// This accessory does not serve, or has just restarted after a failure.
     CheckAccessory(PipelineName),
     /// Both releases of a rollout fail, so the cause is probably in neither.
@@ -138,17 +158,39 @@ impl Advice {
     pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Self, TablesError> {
         let fault = deployment.current_failing().map(|failing| failing.fault);
         if fault == Some(RequestFault::NoInstance) {
-            return Ok(Self::RestoreInstances);
+            return Self::without_instances(tables, deployment);
         }
 
         let advice = Self::of_releases(tables, deployment, fault)?;
-        // A guess at the release gives way to a known failure of what it depends on.
-        let is_guess =
-            matches!(advice, Self::FindSharedCause | Self::DeployFix { .. } | Self::RollBack);
-        if is_guess && let Some(accessory) = failed_accessory(tables, deployment)? {
+        // A guess at the release gives way to a known failure of what it runs on or needs.
+        let is_guess = matches!(
+            advice,
+            Self::AwaitRollout(_) | Self::FindSharedCause | Self::DeployFix { .. } | Self::RollBack
+        );
+        if !is_guess {
+            return Ok(advice);
+        }
+        let now = Cluster::load(tables)?.clock.now;
+        let since = Timestamp(now.0.saturating_sub(RESTART_EXPLAINS_FOR.0));
+        if let Some(accessory) = failed_accessory(tables, deployment, since)? {
             return Ok(Self::CheckAccessory(accessory));
         }
-        Ok(advice)
+        let has_rebooted = deployment.rebooted_at.is_some_and(|at| at >= since);
+        Ok(if has_rebooted { Self::AwaitReboot } else { advice })
+    }
+
+    /// The advice if requests find no instance.
+    fn without_instances<T: ReadTables>(
+        tables: &T,
+        deployment: &Deployment,
+    ) -> Result<Self, TablesError> {
+        let Some(id) = deployment.rollout else { return Ok(Self::RestoreInstances) };
+        let rollout: Option<RolloutHead> = tables.get(&key(id.0))?;
+        let is_replacing = rollout.is_some_and(|rollout| {
+            let is_in_place = rollout.settings.unsplit == Some(Unsplit::InPlace);
+            is_in_place && rollout.state.is_forward() && !rollout.settings.irreversible
+        });
+        Ok(if is_replacing { Self::AbortRollout(id) } else { Self::RestoreInstances })
     }
 
     /// The advice if the cause is in a release or a flag.

@@ -287,6 +287,10 @@ pub(crate) fn advice(advice: &Advice, deployment: &DeploymentId) -> String {
         Advice::RestoreInstances => {
             "the gateways had no instance to ask; this ends a minute after one serves".to_owned()
         }
+        Advice::AbortRollout(id) => format!(
+            "{id} has stopped the old instances, and requests have found no new one; \
+             if `swell why {id}` shows none that serves, go back with `swell abort {id}`"
+        ),
         Advice::Promote(id) => format!(
             "the old release fails and the new one does not; \
              run `swell promote {id} --all --why TEXT`"
@@ -303,8 +307,12 @@ pub(crate) fn advice(advice: &Advice, deployment: &DeploymentId) -> String {
             watch::undo_hint(deployment, flag.as_str())
         ),
         Advice::AwaitRollback(id) => format!("a rollback is running; see `swell status {id}`"),
+        Advice::AwaitReboot => format!(
+            "a target has rebooted, and the requests that went to it count as failed even if a \
+             retry saved them; if this lasts over two minutes, read {logs}"
+        ),
         Advice::CheckAccessory(accessory) => format!(
-            "its accessory {accessory} is down or has restarted; run `swell why {accessory}` and \
+            "its accessory {accessory} is down, unreachable or has restarted; run `swell why {accessory}` and \
              `swell logs {accessory} --env {environment}` before you change the release"
         ),
         Advice::FindSharedCause => format!("both releases fail; look for a shared cause in {logs}"),

@@ -7,7 +7,7 @@ use super::gates::GateTasks;
 use crate::{fleet::sessions::series::BakeSeries, reconcile::leader_context::LeaderContext};
 use swell_artifacts::store::stream_of;
 use swell_records::{
-    failing_requests::FailureRate,
+    failing_requests::LastMinute,
     fleet::RegisteredGateway,
     rollout::{
         Deployment, Evidence, Purpose, RolloutAction, RolloutHead, TrafficEvidence, deployment_key,
@@ -37,7 +37,7 @@ const POINTS_MAX: u64 = 180;
 pub(super) async fn recent_requests(
     context: &LeaderContext,
     rollout: &RolloutHead,
-) -> Result<Option<FailureRate>, TablesError> {
+) -> Result<Option<LastMinute>, TablesError> {
     let connected = context.sessions.connected_gateways();
     let mut is_complete = true;
     context.node.view().for_each(Scan::all(), |gateway: RegisteredGateway| {
@@ -49,7 +49,7 @@ pub(super) async fn recent_requests(
 
     let recent = context.sessions.recent_traffic(Some(rollout.pipeline.clone())).await;
     let deployment = Deployment::load(&context.node.view(), &rollout.deployment_id())?;
-    Ok(Some(recent.of_serving_releases(&deployment).figures().into()))
+    Ok(Some(recent.last_minute(&deployment)))
 }
 
 /// The readings of one stage of a rollout. Dropping it ends the requests of its gates.

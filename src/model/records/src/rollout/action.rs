@@ -16,7 +16,7 @@ use super::{
     watch::WatchStep,
 };
 use crate::{
-    accessory::ApplyAccessory, failing_requests::FailureRate, gate::Gate, rejection::Rejection,
+    accessory::ApplyAccessory, failing_requests::LastMinute, gate::Gate, rejection::Rejection,
 };
 
 /// Actions on rollouts. The rollout's actor proposes them, unless a variant says otherwise. They
@@ -68,7 +68,7 @@ pub enum RolloutAction {
         secret: Digest,
         /// The deployment's requests in the last minute. None if the leader cannot know them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        recent: Option<FailureRate>,
+        recent: Option<LastMinute>,
     },
     /// Cancels a rollout for which no plan can be made, with the rejection as the reason:
     /// `rollout.canceled`.

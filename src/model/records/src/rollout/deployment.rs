@@ -125,6 +125,9 @@ pub struct Deployment {
     /// Set while too many of its users' requests fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing: Option<FailingRequests>,
+    /// When a target last reported that a reboot had ended its instances, within half a minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebooted_at: Option<Timestamp>,
     /// Set while automatic deploys are on hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Statement>,
@@ -347,6 +350,7 @@ impl Deployment {
             watch: None,
             flag_watch: None,
             failing: None,
+            rebooted_at: None,
             hold: None,
             rotation: None,
             detached: None,

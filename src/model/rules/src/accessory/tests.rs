@@ -5,6 +5,7 @@ use std::time::Duration;
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
     condition::ConditionKind,
+    failing_requests::{FailingRequests, RequestFault},
     fleet::{
         EnvironmentAction, FleetAction,
         observation::{Observation, Progress, observation_key},
@@ -201,6 +202,14 @@ fn failed_accessory_is_suspected_before_the_release_until_it_has_been_steady() {
     let mut seen: Observation = world.get(observation_key(&db.id(), home(&db)));
     world.report_all(home(&db), Progress::Unhealthy);
     assert_eq!(advice(&world), suspicion);
+
+    let mut deploying = world.clone();
+    let third = request(&mut deploying, 3, DB);
+    deploying.begin(third);
+    let fault = RequestFault::Release { number: 2, is_other_sound: false };
+    let failing = Some(FailingRequests { requests: 20, errors: 20, fault });
+    deploying.put(&Deployment { failing, ..deploying.deployment() });
+    assert_eq!(advice(&deploying), suspicion, "skipping the bakes would not help");
 
     seen.report.instances[0].restarts = 1;
     world.ok(world.reports(vec![(seen.target, seen.report)]));

@@ -37,6 +37,7 @@ use super::{
 use crate::{
     context::{Context, invalid, touch},
     data_at_risk::RiskChanges,
+    failing_requests::note_reboot,
     gateway,
     placement::departures,
     port_leases,
@@ -298,6 +299,7 @@ fn report<T: Tables>(
     let mut observed = ObservedBatch::default();
     let mut events = InstanceEvents::default();
     let mut risks = RiskChanges::default();
+    let mut rebooted = BTreeSet::new();
     for TargetReports { target, origin, reports } in
         targets.iter().filter(|target| known.contains(target.target))
     {
@@ -325,6 +327,9 @@ fn report<T: Tables>(
 
             let has_rebooted =
                 known.as_ref().is_some_and(|known| observation.shows_reboot_since(known));
+            if has_rebooted {
+                rebooted.insert(observation.report.deployment_id());
+            }
             progress.observe(context, &observation, has_rebooted)?;
             events.observe(context, known.as_ref().map(|known| &known.report), &observation)?;
         }
@@ -333,6 +338,9 @@ fn report<T: Tables>(
     observed.save(context.tables)?;
     progress.save(context)?;
     risks.save(context.tables)?;
+    for id in &rebooted {
+        note_reboot(context.tables, id, context.at)?;
+    }
     events.finish(context);
     Ok(Subject::Cluster)
 }

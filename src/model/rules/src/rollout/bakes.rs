@@ -5,7 +5,7 @@ use roaring::RoaringBitmap;
 use swell_analysis::Weight;
 use swell_pipeline_file::{Deploy, Strategy};
 use swell_records::{
-    failing_requests::FailureRate,
+    failing_requests::LastMinute,
     fleet::{Environment, ObservedTargets, chunk::chunk_numbers, members},
     gate::Gate,
     release::{Release, release_key},
@@ -36,7 +36,7 @@ pub(super) struct Circumstances<'a> {
     pub deployment: Option<&'a Deployment>,
     pub deploy: &'a Deploy,
     /// The requests of the last minute. None if they are not known.
-    pub recent: Option<FailureRate>,
+    pub recent: Option<LastMinute>,
 }
 
 /// Gives `plan`, which was made from `input`, the steps that fit the circumstances.
@@ -128,7 +128,7 @@ fn choose<T: ReadTables>(
     if plan.total > SMALL_TARGETS_MAX || plan.waves.iter().any(|wave| wave.region.is_some()) {
         return Ok(None);
     }
-    Ok(match (settings.unsplit, recent.map(|rate| rate.requests)) {
+    Ok(match (settings.unsplit, recent.map(|minute| minute.requests)) {
         (Some(Unsplit::FirstDeploy), _) => Some(BakeFit::FirstDeploy),
         (Some(Unsplit::NoHttp), _) | (_, Some(0)) => Some(BakeFit::Idle),
         (_, Some(..BUSY_REQUESTS_MIN)) => Some(BakeFit::Quiet),
@@ -136,8 +136,9 @@ fn choose<T: ReadTables>(
     })
 }
 
-fn fails_most(recent: Option<FailureRate>) -> bool {
-    recent.is_some_and(|rate| rate.errors >= OUTAGE_ERRORS_MIN && rate.share() > 0.5)
+fn fails_most(recent: Option<LastMinute>) -> bool {
+    let rate = recent.map(|minute| minute.serving);
+    rate.is_some_and(|rate| rate.errors >= OUTAGE_ERRORS_MIN && rate.share() > 0.5)
 }
 
 /// Whether no instance of the stable release's HTTP services serves, or of any service if it has
@@ -146,7 +147,7 @@ fn fails_most(recent: Option<FailureRate>) -> bool {
 fn is_down<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
-    recent: Option<FailureRate>,
+    recent: Option<LastMinute>,
 ) -> Result<bool, TablesError> {
     let Some(stable) = &deployment.stable else { return Ok(false) };
     let Some(stable) = tables.get::<Release>(&release_key(stable))? else { return Ok(false) };

@@ -4,7 +4,7 @@
 use roaring::RoaringBitmap;
 use swell_pipeline_file::{AnalysisMode, Deploy, Inconclusive, Order, Spread, Strategy};
 use swell_records::{
-    failing_requests::FailureRate,
+    failing_requests::LastMinute,
     fleet::{
         Environment, ObservedSets, TargetAttributes, by_zone, chunk::chunk_numbers, connected,
         cordoned_of, members,
@@ -190,7 +190,7 @@ pub fn planned_for_traffic<T: ReadTables>(
     environment: &EnvironmentName,
     release: &ReleaseId,
     purpose: Purpose,
-    recent: Option<FailureRate>,
+    recent: Option<LastMinute>,
 ) -> Result<PlannedRollout, RuleError> {
     let Plannable { environment, release, deployment, placed, targets } =
         Plannable::of(tables, environment, release, purpose)?;

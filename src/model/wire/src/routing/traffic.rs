@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::measurement::AssetCounts;
 use serde::{Deserialize, Serialize};
 use swell_analysis::{Assessment, Concern, Report, Totals};
-use swell_records::rollout::{BlownFuse, Deployment};
+use swell_records::{
+    failing_requests::LastMinute,
+    rollout::{BlownFuse, Deployment},
+};
 use swell_values::{
     ids::{EnvironmentName, GatewayId, PipelineName, ReleaseId, RolloutId, ServiceName},
     service::ServiceKey,
@@ -203,6 +206,14 @@ impl RecentTotals {
             sum.add(totals);
         }
         sum
+    }
+
+    /// What a deploy needs to know of the requests of `deployment`.
+    pub fn last_minute(&self, deployment: &Deployment) -> LastMinute {
+        LastMinute {
+            requests: self.of(deployment).figures().requests,
+            serving: self.of_serving_releases(deployment).figures().into(),
+        }
     }
 
     /// The requests of one release of `deployment`.

@@ -542,10 +542,7 @@ fn irreversible_release_is_not_blamed_for_its_predecessor_and_is_not_rolled_back
     assert_eq!(advice, Some(Advice::DeployFix { irreversible: Some(new) }));
 }
 
-#[test]
-fn requests_without_an_instance_fail_a_deployment_unless_it_was_just_deployed() {
-    let (mut world, file) = World::with_fleet(2, FILE);
-    world.deployed(1, &file);
+fn minute_without_instances() -> RecentTotals {
     let mut totals = Totals::default();
     (0..100).for_each(|_| totals.record(FAILED));
     let mut recent = RecentTotals::default();
@@ -554,6 +551,38 @@ fn requests_without_an_instance_fail_a_deployment_unless_it_was_just_deployed() 
         release: None,
         totals,
     });
+    recent
+}
+
+#[test]
+fn release_that_does_not_start_in_place_fails_its_users_and_an_abort_is_advised() {
+    let text = "[service.web]\ncommand = ['web']\nports.http = 80\nhealth.http = '/'";
+    let (mut world, file) = World::with_fleet(1, text);
+    world.deployed(1, &file);
+    let hanging = world.release(2, &file);
+    let id = world.start(&hanging, swell_records::rollout::Purpose::Deploy).unwrap();
+    world.begin(id);
+
+    let recent = minute_without_instances();
+    assert_eq!(advice_after(&mut world, &recent), Some(Advice::AbortRollout(id)));
+    world.ok(abort(id));
+    assert_eq!(advice_after(&mut world, &recent), Some(Advice::RestoreInstances));
+}
+
+#[test]
+fn site_counts_as_busy_although_its_traffic_has_just_moved_to_another_release() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    let old = world.deployed(1, &file);
+    world.deployed(2, &file);
+    let last = minute(&old, 500).last_minute(&world.deployment());
+    assert_eq!((last.requests, last.serving.errors), (1000, 0));
+}
+
+#[test]
+fn requests_without_an_instance_fail_a_deployment_unless_it_was_just_deployed() {
+    let (mut world, file) = World::with_fleet(2, FILE);
+    world.deployed(1, &file);
+    let recent = minute_without_instances();
 
     assert_eq!(failing_requests::failing_change(&world.deployment(), &recent, world.now), None);
     assert_eq!(advice_after(&mut world, &recent), Some(Advice::RestoreInstances));

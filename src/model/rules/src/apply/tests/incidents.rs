@@ -16,10 +16,12 @@ use swell_values::{
     principal::Role,
     subject::Subject,
     testing::name,
+    units::Millis,
 };
 
 use crate::{
     condition::notices::needs_repair,
+    failing_requests::Advice,
     testing::{FILE, World},
 };
 
@@ -194,6 +196,23 @@ fn report_after_restart(world: &mut World, target: u32, progress: Progress) {
     world.ok(FleetAction::RecordReports {
         targets: vec![TargetReports { target, origin, reports: vec![report] }],
     });
+}
+
+#[test]
+fn no_rollback_is_advised_for_failures_that_a_reboot_explains() {
+    let advice = |world: &World| Advice::of(&world.tables, &world.deployment()).unwrap();
+    let (mut world, file) = World::with_fleet(2, FILE);
+    world.deployed(1, &file);
+    world.deployed(2, &file);
+    report_after_restart(&mut world, 0, Progress::Healthy);
+    assert_eq!(advice(&world), Advice::RollBack, "only the agent has restarted");
+
+    report_after_restart(&mut world, 1, Progress::Starting);
+    assert_eq!(advice(&world), Advice::AwaitReboot);
+
+    world.now = world.now.plus(Millis::from_secs(300));
+    report_after_restart(&mut world, 1, Progress::Healthy);
+    assert_eq!(advice(&world), Advice::RollBack);
 }
 
 fn lose(world: &mut World, target: u32) {

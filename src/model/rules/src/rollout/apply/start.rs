@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    failing_requests::FailureRate,
+    failing_requests::LastMinute,
     fleet::members,
     gate::Gate,
     rejection::{RefusedStep, Rejection, RuleError},
@@ -54,7 +54,7 @@ pub(super) fn start<T: Tables>(
     plan: &Plan,
     basis: &PlanBasis,
     secret: Digest,
-    recent: Option<FailureRate>,
+    recent: Option<LastMinute>,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open(context, id, RefusedStep::Start)?;
     if rollout.state != RolloutState::Blocked {
@@ -157,7 +157,7 @@ pub(super) fn start<T: Tables>(
         &rollout,
         &release,
         secret,
-        recent.unwrap_or_default(),
+        recent.map(|minute| minute.serving).unwrap_or_default(),
     )?;
     detachment::attach::rollout_starts(context, &mut deployment)?;
     rollout.blocked = None;
