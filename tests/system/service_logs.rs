@@ -120,7 +120,7 @@ fn crash_is_found_behind_12000_later_lines_and_reaches_a_journal_that_was_absent
     let (time, line) = crash.split_once(" web-1 ").unwrap();
     assert_eq!(line, "worker | FATAL: the queue is gone\n");
     assert_eq!(logs(&dev, &["shop", "--until", time]).0[..3], day[..3]);
-    assert!(logs(&dev, &["shop", "--until", "1h"]).0.is_empty());
+    assert_eq!(logs(&dev, &["shop", "--until", "1h"]), (vec![], "no line matched\n".to_owned()));
 
     assert_eq!(found(&dev, "up with"), ["up with [masked secret]"; 2]);
     for guess in [SECRET, "up with h"] {

@@ -20,6 +20,10 @@ struct Newest {
 }
 
 impl PrintedLines {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Records that the log is about to be read again from an earlier time.
     pub fn rewind(&mut self) {
         for newest in self.0.values_mut().flat_map(BTreeMap::values_mut) {

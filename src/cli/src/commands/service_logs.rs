@@ -107,6 +107,9 @@ async fn print(
     loop {
         let text_of = |entry: &mut Value| entry_text(context, &mut printed, entry);
         let ended = log_stream::print(&context.output, response, follow, text_of).await;
+        if !follow && ended.is_ok() && printed.is_empty() && query.is_filtered() {
+            context.output.progress("no line matched");
+        }
         if !follow || ended.as_ref().is_err_and(|failure| failure.exit() != Exit::Unreachable) {
             return ended;
         }
