@@ -404,8 +404,10 @@ impl TableHandle {
         let earlier_trial = before.and_then(|before| before.trial.as_deref());
         let gap = Gap::of(route, before.and_then(|before| before.gap.as_ref()));
         // A route has the settings of its instances. Without any, waiting requests keep the last.
-        let mut proxy =
-            before.filter(|_| gap.is_some()).map_or(&route.proxy, |it| &it.proxy).clone();
+        let mut proxy = match before {
+            Some(before) if gap.is_some() => before.proxy.clone(),
+            _ => route.proxy.clone(),
+        };
         proxy.internal |= route.proxy.internal;
         Arc::new(LiveService {
             key: key.clone(),

@@ -312,8 +312,9 @@ pub(crate) fn advice(advice: &Advice, deployment: &DeploymentId) -> String {
              retry saved them; if this lasts over two minutes, read {logs}"
         ),
         Advice::CheckAccessory(accessory) => format!(
-            "its accessory {accessory} is down, unreachable or has restarted; run `swell why {accessory}` and \
-             `swell logs {accessory} --env {environment}` before you change the release"
+            "its accessory {accessory} is down, unreachable or has restarted; \
+             run `swell why {accessory}` and `swell logs {accessory} --env {environment}` \
+             before you change the release"
         ),
         Advice::FindSharedCause => format!("both releases fail; look for a shared cause in {logs}"),
         Advice::DeployFix { irreversible: Some(release) } => {
