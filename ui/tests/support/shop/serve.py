@@ -31,7 +31,7 @@ def serve(connection):
         try:
             while request := connection.recv(65536):
                 status = status_of(request.split()[1].decode())
-                connection.sendall(f"HTTP/1.1 {status} \r\nContent-Length: 0\r\n\r\n".encode())
+                connection.sendall(f"HTTP/1.1 {status} \r\nContent-Length: 4\r\n\r\npage".encode())
         except ConnectionError:
             pass
 
