@@ -238,10 +238,12 @@ mod full {
     fn cache_dies_midway_and_only_the_seeds_turn_to_the_bucket() {
         enter_network();
         let bucket = Bucket::start();
+        // A target that gets no piece for five seconds rightly turns to the servers. Its first
+        // piece shares two hops with other uploads, which takes 4.8 s at `SLOWLY`, and 2.4 s here.
         let fleet = Fleet::of_one_zone(
             Setup { server_config: bucket.server_config(), ..one_server() },
             8,
-            SLOWLY,
+            "3000KiB",
         );
 
         // Without a canary, the zone gets every piece through the cache.
