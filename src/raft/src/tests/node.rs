@@ -37,6 +37,8 @@ async fn restarted_server_keeps_what_it_acknowledged() {
         node.propose(create("one")).await,
         Err(ProposeError::Rejected(Rejection::Exists(_)))
     ));
+    // Raft publishes its metrics after it has answered.
+    eventually("the status shows an applied entry", || node.status().applied.is_some()).await;
     let status = node.status();
     assert_eq!((status.node_id, status.leader, &status.stopped), (1, Some(1), &None));
     assert!(
