@@ -134,9 +134,6 @@ impl Agent {
     }
 
     /// Converges until `stop` is canceled. Instances keep running afterward.
-    ///
-    /// # Errors
-    /// When the data directory cannot be read.
     pub async fn run(mut self, stop: CancellationToken) -> Result<(), AgentError> {
         let mut tasks = BTreeMap::new();
         let recorded = self.context.layout().deployments()?;

@@ -71,9 +71,6 @@ struct Stale {
 
 impl Addresses {
     /// Computes all names from state.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut stale = Stale { has_gateways: true, ..Stale::default() };
         tables.for_each(Scan::all(), |deployment: Deployment| {
@@ -87,9 +84,6 @@ impl Addresses {
 
     /// Applies `batch`, and returns the targets to update now. `tables` must include at least that
     /// batch.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn update<T: ReadTables>(
         &mut self,
         batch: &AppliedBatch,

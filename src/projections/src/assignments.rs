@@ -204,9 +204,6 @@ type DeploymentKey = (EnvironmentName, PipelineName);
 
 impl Assignments {
     /// Computes the assignments from state as of the log index `applied`.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T, applied: u64) -> Result<Self, TablesError> {
         let cluster = Cluster::load(tables)?;
         let mut all = Self {

@@ -45,9 +45,6 @@ pub struct BuildQueue {
 
 impl BuildQueue {
     /// Computes the queue from state.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
         tables.for_each(Scan::all(), |pipeline: Pipeline| {

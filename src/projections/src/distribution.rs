@@ -74,9 +74,6 @@ pub struct Distribution {
 
 impl Distribution {
     /// Computes the plans from state.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T, fleet: Fleet<'_>) -> Result<Self, TablesError> {
         let mut all = Self::default();
         all.follow_targets(fleet.connected, fleet);

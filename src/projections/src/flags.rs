@@ -34,9 +34,6 @@ pub type SentFlags = BTreeMap<EnvironmentName, u64>;
 
 impl Flags {
     /// Reads all flags.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut flags = Self::default();
         for set in tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?.iter() {
@@ -50,9 +47,6 @@ impl Flags {
 
     /// Applies `batch`, and returns the targets that may now lack flags. `tables` must include at
     /// least that batch.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn update<T: ReadTables>(
         &mut self,
         batch: &AppliedBatch,

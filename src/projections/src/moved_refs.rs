@@ -37,9 +37,6 @@ pub struct MovedSince {
 
 impl MovedRefs {
     /// Creates a projection that tracks moves from the current state on.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut moved = BTreeMap::new();
         tables.for_each(Scan::all(), |repository: Repository| {

@@ -54,9 +54,6 @@ pub struct Observations(Vec<Vec<Part>>);
 
 impl Observations {
     /// Computes the hashes from state.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadReports>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
         // Most targets have the same report on a deployment as the previous target, and comparing

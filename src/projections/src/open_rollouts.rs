@@ -16,9 +16,6 @@ pub struct OpenRollouts(BTreeMap<RolloutId, RolloutInputs>);
 
 impl OpenRollouts {
     /// Computes the open rollouts from state.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
         for id in OpenRollout::all(tables)? {

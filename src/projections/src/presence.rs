@@ -21,9 +21,6 @@ pub struct Presence {
 
 impl Presence {
     /// Computes from state which targets are connected, to which server, and which are lost.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
         tables.for_each(Scan::all(), |presence: fleet::Presence| {

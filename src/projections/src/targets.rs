@@ -23,9 +23,6 @@ pub struct Targets {
 
 impl Targets {
     /// Computes the indexes of all targets from state.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
         tables.for_each(Scan::all(), |target: Target| all.put(Arc::new(target)))?;

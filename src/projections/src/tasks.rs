@@ -21,9 +21,6 @@ pub struct Tasks {
 
 impl Tasks {
     /// Reads the open runs.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut tasks = Self::default();
         for OpenTask { id } in tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {

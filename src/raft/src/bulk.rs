@@ -35,9 +35,6 @@ pub struct BulkFolder {
 impl BulkFolder {
     /// Begins a history in `data_dir`, which must not hold a server's data yet. `node` is the id of
     /// the server.
-    ///
-    /// # Errors
-    /// When the directory cannot be written.
     pub fn create(data_dir: &Path, node: u64) -> Result<Self, Error> {
         let log = RaftLog::open(&data_dir.join(LOG))?;
         let state = StateStore::open(&data_dir.join(STATE))?;
@@ -76,9 +73,6 @@ impl BulkFolder {
     }
 
     /// Syncs the directory, so that a server can be started on it.
-    ///
-    /// # Errors
-    /// When the directory cannot be written.
     pub async fn finish(self) -> Result<(), Error> {
         let vote = first_vote(self.node).map_err(|error| Error::Stopped(error.to_string()))?;
         self.log.save_vote(vote).await?;
@@ -128,9 +122,6 @@ impl Batch<'_> {
 
     /// Adds `count` synthetic events as the next log entry, without applying any rule. `event`
     /// builds each one from its sequence number and the chain hash of the previous event.
-    ///
-    /// # Errors
-    /// When state cannot be written.
     pub fn note(
         &mut self,
         count: u32,

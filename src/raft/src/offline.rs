@@ -50,9 +50,6 @@ impl OfflineFolder {
     }
 
     /// Term of the newest entry that the log or state holds.
-    ///
-    /// # Errors
-    /// When the directory cannot be read.
     pub fn last_term(&self) -> io::Result<u64> {
         let mut last = position(&self.0.state.current())?.last;
         for bytes in self.0.log.read(self.last_index()..u64::MAX, BATCH_BYTES)? {
@@ -86,9 +83,6 @@ impl OfflineFolder {
     /// Applies the rest of the log, committed or not, because a lost leader may have acknowledged
     /// any of these entries. The state of version 0.1.0 is converted first. Afterward the directory
     /// must never rejoin its former cluster.
-    ///
-    /// # Errors
-    /// When the directory cannot be read or written.
     pub fn apply_log(&self) -> io::Result<()> {
         let Opened { log, state, events, .. } = &self.0;
         if is_unconverted(log, state).map_err(io::Error::other)? {
@@ -153,9 +147,6 @@ impl OfflineFolder {
     /// Makes `node` the only voter, with an entry after the index `after` and in a later term than
     /// any known one. The log restarts after a new snapshot, which joining servers receive. The
     /// call may be repeated after a crash.
-    ///
-    /// # Errors
-    /// When the directory cannot be read or written.
     pub fn make_sole_voter(self, node: u64, peer_address: &str, after: u64) -> io::Result<()> {
         let Opened { log, state, events, .. } = &self.0;
         let db = state.current();

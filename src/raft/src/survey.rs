@@ -29,9 +29,6 @@ impl Node {
     }
 
     /// Asks all members that this server knows of for their health.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub async fn survey(&self) -> Result<Survey, TablesError> {
         let servers = Servers::load(&self.view())?;
         let answers = self.ask_members(&servers, &REPORT, &(), self.report()).await;

@@ -61,9 +61,6 @@ pub struct Upgrade {
 
 impl Upgrade {
     /// Opens a data directory that a node has refused with [`Error::Unconverted`].
-    ///
-    /// # Errors
-    /// When the directory cannot be read.
     pub async fn open(options: Options) -> io::Result<Self> {
         spawn_blocking(move || Self::read(options)).await?
     }
@@ -99,9 +96,6 @@ impl Upgrade {
     }
 
     /// The record of the servers, by which the caller recognizes them.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn servers(&self) -> io::Result<Servers> {
         Servers::load(&self.folder.state().view()).map_err(io::Error::other)
     }
@@ -198,9 +192,6 @@ impl Upgrade {
 }
 
 /// Tells the servers that still have the state of version 0.1.0 that `node` has the converted one.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn announce(node: &Node) -> io::Result<()> {
     if let Some((peers, after)) = node.peers().zip(converted_after(node)?) {
         peers.answer(&PROGRESS, move |_, ()| ready(Progress::Converted(after)));

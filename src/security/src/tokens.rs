@@ -66,9 +66,6 @@ pub fn read(path: &Path) -> Result<Option<String>, TokensError> {
 }
 
 /// Replaces the secret in a file atomically. Blocking.
-///
-/// # Errors
-/// When it cannot be written.
 pub fn write(path: &Path, secret: &str) -> Result<(), TokensError> {
     Ok(files::replace(path, format!("{secret}\n").as_bytes(), Survives::PowerCuts)
         .map_err(failed("write", path))?)

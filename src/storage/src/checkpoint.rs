@@ -229,9 +229,6 @@ pub struct SnapshotStore {
 
 impl SnapshotStore {
     /// Opens the directory, creating it if needed, and removes unfinished snapshots.
-    ///
-    /// # Errors
-    /// When the directory cannot be written.
     pub fn open(dir: &Path) -> Result<Self, StorageError> {
         files::create_dir(dir)?;
         for path in files::entries(dir)?.iter().filter(|path| index_of(path).is_none()) {
@@ -259,9 +256,6 @@ impl SnapshotStore {
 
     /// The first half of taking a snapshot: creates a checkpoint of the current state. No entries
     /// may be applied during the call.
-    ///
-    /// # Errors
-    /// When the checkpoint cannot be written.
     pub fn begin(&self, state: &StateDb) -> Result<PathBuf, StorageError> {
         let path = self.unfinished();
         files::remove(&path)?;
@@ -272,9 +266,6 @@ impl SnapshotStore {
 
     /// The second half of taking a snapshot: hashes the files that the newest snapshot does not
     /// have, and makes the new snapshot valid. May run while further entries are applied.
-    ///
-    /// # Errors
-    /// When the snapshot cannot be read or written.
     pub fn finish(&self, unfinished: &Path) -> Result<SnapshotDir, StorageError> {
         let database = unfinished.join(DATABASE);
         let applied = applied_of_checkpoint(&database)?.unwrap_or_default().index;

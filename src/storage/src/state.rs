@@ -262,9 +262,6 @@ impl StateDb {
 
     /// Copies the database to the directory `to`, which must not exist. The large files are
     /// hard-linked. No entries may be applied during the call.
-    ///
-    /// # Errors
-    /// When the copy cannot be written.
     pub fn checkpoint(&self, to: &Path) -> Result<(), StorageError> {
         let failed = |error| StorageError::rocks("take a checkpoint in", to, error);
         Checkpoint::new(&self.db).map_err(failed)?.create_checkpoint(to).map_err(failed)

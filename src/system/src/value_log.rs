@@ -33,9 +33,6 @@ pub struct ValueLog {
 
 impl ValueLog {
     /// Creates an empty log at `path`, replacing any existing file. Only the owner can read it.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub fn create(path: &Path) -> Result<Self, FileError> {
         let create = || {
             let file = OpenOptions::new()
@@ -83,9 +80,6 @@ impl ValueLog {
 
 /// Reads the values of the log at `path` up to the first that is incomplete or damaged; none when
 /// there is no such file.
-///
-/// # Errors
-/// When the file cannot be read.
 pub fn load<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, FileError> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,

@@ -39,9 +39,6 @@ pub fn intervals_per_point(history: &History, wanted_ms: Option<u64>) -> u64 {
 }
 
 /// The services of the deployment `id`, with points of `step` intervals.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn service_histories<T: ReadTables>(
     tables: &T,
     history: &History,

@@ -224,9 +224,6 @@ impl GatewaySessions {
     }
 
     /// Keeps routes up to date until the node stops.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub async fn publish(self, node: Node) -> Result<(), TablesError> {
         let mut feed = node.changes();
         let mut expiry = interval(EXPIRY_EVERY);

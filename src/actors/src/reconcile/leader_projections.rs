@@ -57,9 +57,6 @@ pub(crate) struct LeaderProjections {
 
 impl LeaderProjections {
     /// Computes every projection from state.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn from_tables<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         let mut projections = Self {
             queue: BuildQueue::from_tables(tables)?,

@@ -41,9 +41,6 @@ pub(crate) struct NextSteps {
 
 impl Stragglers {
     /// Returns the next step in each environment of `pipeline`.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn next<T: ReadTables>(
         &mut self,
         tables: &T,

@@ -115,9 +115,6 @@ impl DataFolder {
 
     /// Loads the last desired state that a server sent. Returns `None` if there is none or the file
     /// is damaged.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn load_desired(&self) -> Result<Option<DesiredTarget>, AgentError> {
         match checksummed_file::load(&self.path.join("desired"), MAGIC) {
             Ok(desired) => Ok(desired),
@@ -131,9 +128,6 @@ impl DataFolder {
 }
 
 /// Saves the desired state in the data directory `path`.
-///
-/// # Errors
-/// When the file cannot be written.
 pub(crate) fn save_desired(path: &Path, desired: &DesiredTarget) -> Result<(), Error> {
     checksummed_file::save(&path.join("desired"), MAGIC, desired)
 }

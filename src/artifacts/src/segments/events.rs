@@ -428,9 +428,6 @@ pub struct NewestEvents {
 /// Returns up to `limit` of the newest sealed events about `subject`. Reads only segments that
 /// overlap `window`. `roots` are the event segments that the cluster's state refers to. If the
 /// limits of `reader` are reached, returns the events found so far.
-///
-/// # Errors
-/// When a segment cannot be read.
 pub async fn newest_about(
     reader: &mut SegmentReader,
     roots: Vec<SegmentSummary>,

@@ -60,9 +60,6 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
 }
 
 /// Returns the segments in the list `segment`, newest content first.
-///
-/// # Errors
-/// When the list cannot be read.
 pub async fn read(
     reader: &mut SegmentReader,
     segment: &SegmentSummary,
@@ -84,9 +81,6 @@ pub async fn read(
 /// Returns the data segments under `roots` that satisfy `is_wanted`. If `roots` are ordered newest
 /// content first, so is the result. A list's summary covers everything in the list, so a list is
 /// read only if it satisfies `is_wanted` itself.
-///
-/// # Errors
-/// When a list cannot be read.
 pub async fn holding(
     reader: &mut SegmentReader,
     roots: Vec<SegmentSummary>,

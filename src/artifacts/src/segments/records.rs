@@ -543,9 +543,6 @@ struct Found {
 /// Merges the records of `segments` into one segment. If several segments hold the same record, the
 /// first wins. `segments` must be of one kind, ordered newest content first, and small enough to
 /// fit in memory together.
-///
-/// # Errors
-/// When a segment cannot be read.
 pub async fn merge(
     reader: &mut SegmentReader,
     kind: ArchiveKind,

@@ -60,9 +60,6 @@ impl Waits {
     }
 
     /// The status of the queue, no older than the log index `since`. Blocking.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn queue(&self, view: &View, since: u64) -> Result<Arc<QueueStatus>, TablesError> {
         let connected = self.sessions.available_runners();
         let runners = BuildHasherDefault::<DefaultHasher>::new().hash_one(&connected);
@@ -76,9 +73,6 @@ impl Waits {
     }
 
     /// Returns the reason why each queued build in `builds` is waiting. Blocking.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of_builds(
         &self,
         view: &View,
@@ -95,9 +89,6 @@ impl Waits {
     }
 
     /// Returns the reason why `rollout` is waiting, or `None` if it has ended. Blocking.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of_rollout(
         &self,
         view: &View,
@@ -108,9 +99,6 @@ impl Waits {
 
     /// Returns the reason why `rollout` is waiting, for use in a list. A cached reason for the same
     /// stage may be up to [`LISTED_FOR`] old. Blocking.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of_listed_rollout(
         &self,
         view: &View,

@@ -38,9 +38,6 @@ pub struct Authority {
 
 impl Authority {
     /// Reads the CA. None until the first server has recorded it.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn read<T: ReadTables>(tables: &T) -> Result<Option<Self>, TablesError> {
         tables.get(&key(0_u64))
     }

@@ -83,9 +83,6 @@ fn refuse(file: Option<FileAtRisk>) -> Result<(), RuleError> {
 }
 
 /// A file that a rollout of `release` would discard, and that `release` does not call disposable.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn lost_by_rollout<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -98,9 +95,6 @@ pub fn lost_by_rollout<T: ReadTables>(
 }
 
 /// A file that is discarded if the rollout of `release` is aborted.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn lost_by_abort<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,

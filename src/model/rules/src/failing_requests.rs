@@ -152,9 +152,6 @@ pub enum Advice {
 
 impl Advice {
     /// The advice for `deployment`.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Self, TablesError> {
         let fault = deployment.current_failing().map(|failing| failing.fault);
         if fault == Some(RequestFault::NoInstance) {

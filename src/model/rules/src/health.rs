@@ -95,9 +95,6 @@ pub struct DeploymentHealth {
 
 impl DeploymentHealth {
     /// Reads the health of `deployment`. `connected` holds all targets whose agents are connected.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of<T: ReadTables>(
         tables: &T,
         deployment: &Deployment,

@@ -19,9 +19,6 @@ const CHECKED_MAX: usize = 20;
 
 /// The target `index` with those of its instances of `pipeline` in `environment` that pass their
 /// probes, warm ones included.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn answering_on<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
@@ -40,9 +37,6 @@ pub fn answering_on<T: ReadTables>(
 
 /// The addresses of the new instances of `service` that an HTTP gate checks, which are a sample
 /// from the current wave. `release` must be the rollout's release.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn checked<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,

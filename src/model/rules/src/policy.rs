@@ -348,9 +348,6 @@ pub fn freeze(environment: &Environment, now: Timestamp) -> Option<BlockReason> 
 
 /// The current time according to state. Returns zero without reading state if `environment` has
 /// neither freeze windows nor a promotion requirement.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn time_for<T: ReadTables>(
     tables: &T,
     environment: &Environment,

@@ -80,9 +80,6 @@ pub(crate) fn lease_all<T: Tables>(
 
 /// The `targets` that cannot run `release`. Either their port range is used up, or it contains a
 /// fixed port of the release, which might be leased to another service.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn without_ports<T: ReadTables>(
     tables: &T,
     targets: &RoaringBitmap,

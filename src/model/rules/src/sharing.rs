@@ -89,9 +89,6 @@ pub(crate) fn has_any<T: ReadTables>(
 
 /// The environments that use targets of the protected `environment` although no administrator has
 /// allowed that.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn unconfirmed<T: ReadTables>(
     tables: &T,
     environment: &Environment,

@@ -264,9 +264,6 @@ impl EventStore {
     }
 
     /// The newest event that was written, or the end of the last gap if that is later.
-    ///
-    /// # Errors
-    /// When the database cannot be read.
     pub fn last_written(&self) -> Result<EventSeq, StorageError> {
         let shared = &*self.shared;
         let mut iterator = shared.db.raw_iterator_cf(shared.family(BY_SEQ)?);
@@ -277,9 +274,6 @@ impl EventStore {
     }
 
     /// The oldest event after the last gap. Readers that begin there or later see every event.
-    ///
-    /// # Errors
-    /// When it cannot be read.
     #[cfg(any(test, feature = "testing"))]
     pub fn first_kept(&self) -> Result<Option<EventSeq>, StorageError> {
         self.first_after(self.shared.gaps().end())
@@ -340,9 +334,6 @@ impl EventStore {
     /// The events about `subject` that this server has, at most `limit` and at most
     /// [`EVENTS_READ_MAX`]. They follow `after`, oldest first. With `backwards` they precede
     /// `after`, newest first. Skips gaps.
-    ///
-    /// # Errors
-    /// When the database cannot be read.
     pub fn by_subject(
         &self,
         subject: &Subject,
@@ -372,9 +363,6 @@ impl EventStore {
 
     /// The oldest audited events after `after`, at most `limit` and at most [`EVENTS_READ_MAX`].
     /// Skips gaps.
-    ///
-    /// # Errors
-    /// When the database cannot be read.
     pub fn audited(&self, after: EventSeq, limit: usize) -> Result<Vec<Event>, StorageError> {
         let end = next(self.last());
         if next(after) >= end {
@@ -388,9 +376,6 @@ impl EventStore {
 
     /// Up to `limit` events before `before`, newest first. With `only_audited`, returns only
     /// audited events. Skips gaps.
-    ///
-    /// # Errors
-    /// When the database cannot be read.
     pub fn newest(
         &self,
         before: EventSeq,
@@ -412,9 +397,6 @@ impl EventStore {
     /// the last stretch that starts by `at`, because the stretches after it lie wholly after `at`.
     /// Version 0.1.0 marked no stretches, so the search also passes over events that are later than
     /// the newest one.
-    ///
-    /// # Errors
-    /// When the database cannot be read.
     pub fn end_at(&self, at: Timestamp) -> Result<EventSeq, StorageError> {
         let start_of = |index| EventSeq { index, ordinal: 0 };
         let newest = self.newest(next(self.last()), false, 1)?.first().map(|event| event.at);
@@ -536,9 +518,6 @@ impl EventStore {
 
     /// Records that the events up to `last` were never received, because state came from a snapshot
     /// that is ahead of this event log.
-    ///
-    /// # Errors
-    /// When the database cannot be written.
     pub fn skip_to(&self, last: EventSeq) -> Result<(), StorageError> {
         let after = self.last_written()?;
         if last <= after {
@@ -579,9 +558,6 @@ impl EventStore {
 
     /// Fills part of a gap with `events`, which must directly follow `after`. Does nothing if some
     /// of them have been forgotten in the meantime.
-    ///
-    /// # Errors
-    /// When the events cannot be written.
     pub fn fill(&self, after: EventSeq, events: &[Event]) -> Result<(), StorageError> {
         let forgotten = self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner);
         if *forgotten > after {

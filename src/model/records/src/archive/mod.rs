@@ -53,9 +53,6 @@ pub struct SealedEntry {
 }
 
 /// Returns at most `limit` entries that are due at `now`, earliest due time first.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn due_for_archive<T: ReadTables>(
     tables: &T,
     now: Timestamp,

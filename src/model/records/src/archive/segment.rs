@@ -222,9 +222,6 @@ pub fn segment_prefix(kind: ArchiveKind) -> Key {
 }
 
 /// The segments of `kind` that state lists, newest content first.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn segments_of<T: ReadTables>(
     tables: &T,
     kind: ArchiveKind,

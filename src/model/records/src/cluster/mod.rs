@@ -87,9 +87,6 @@ impl Default for Cluster {
 
 impl Cluster {
     /// Reads the record, or returns the default before the first command.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn load<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         Ok(tables.get(&Key::all())?.unwrap_or_default())
     }

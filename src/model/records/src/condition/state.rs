@@ -37,9 +37,6 @@ pub struct RecordedCondition {
 
 impl RecordedCondition {
     /// Reads all records.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn all<T: ReadTables>(tables: &T) -> Result<Vec<Self>, TablesError> {
         tables.scan(&Scan::all(), SCAN_RECORDS_MAX)
     }

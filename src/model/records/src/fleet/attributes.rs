@@ -95,9 +95,6 @@ fn change_attributes<T: Tables>(
 }
 
 /// The cordoned targets among `targets`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn cordoned_of<T: ReadTables>(
     tables: &T,
     targets: &RoaringBitmap,
@@ -106,9 +103,6 @@ pub fn cordoned_of<T: ReadTables>(
 }
 
 /// The existing targets among `targets`. The others were removed or never joined.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn existing_of<T: ReadTables>(
     tables: &T,
     targets: &RoaringBitmap,

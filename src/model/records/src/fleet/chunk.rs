@@ -222,9 +222,6 @@ pub trait ChunkRecord: Record {
 }
 
 /// The members of the set whose records have keys that begin with `prefix`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn read_set<R: ChunkRecord, T: ReadTables>(
     tables: &T,
     prefix: Key,
@@ -238,9 +235,6 @@ pub fn read_set<R: ChunkRecord, T: ReadTables>(
 }
 
 /// Whether `target` is in the set of `owner`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn set_contains<R: ChunkRecord, T: ReadTables>(
     tables: &T,
     owner: &R::Owner,
@@ -259,9 +253,6 @@ pub struct SetChange {
 
 /// Adds `added` to the set of `owner` and removes `removed` from it. Reads and writes only the
 /// chunks that cover these targets.
-///
-/// # Errors
-/// When state cannot be read or written.
 pub fn change_set<R: ChunkRecord, T: Tables>(
     tables: &mut T,
     owner: &R::Owner,

@@ -53,18 +53,12 @@ impl TargetState {
 }
 
 /// Reads the state of one target.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn target_state<T: ReadTables>(tables: &T, target: u32) -> Result<TargetState, TablesError> {
     let lost: Option<LostTargets> = tables.get(&key(chunk_of(target)))?;
     Ok(TargetState::of(target, &connected_of(tables, &[target].into())?, lost.as_ref()))
 }
 
 /// The targets of `environment`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn members<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,
@@ -90,9 +84,6 @@ pub fn members_in_chunks<T: ReadTables>(
 }
 
 /// Whether `target` belongs to `environment`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn is_member<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,
@@ -102,17 +93,11 @@ pub fn is_member<T: ReadTables>(
 }
 
 /// The targets whose agents are connected to any server.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn connected<T: ReadTables>(tables: &T) -> Result<RoaringBitmap, TablesError> {
     read_set::<Presence, T>(tables, Key::all())
 }
 
 /// The targets whose agents are connected to `server`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn connected_to<T: ReadTables>(tables: &T, server: u64) -> Result<RoaringBitmap, TablesError> {
     let mut connected = RoaringBitmap::new();
     tables.for_each(Scan::all(), |presence: Presence| {
@@ -125,9 +110,6 @@ pub fn connected_to<T: ReadTables>(tables: &T, server: u64) -> Result<RoaringBit
 
 /// The servers to which the agent of `target` is connected. For a while after the agent has
 /// switched servers, the list includes the former server.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn servers_of<T: ReadTables>(tables: &T, target: u32) -> Result<Vec<u64>, TablesError> {
     let of_chunk =
         tables.scan::<Presence>(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?;
@@ -140,9 +122,6 @@ pub fn servers_of<T: ReadTables>(tables: &T, target: u32) -> Result<Vec<u64>, Ta
 
 /// Those of `targets` whose agents are connected to any server. Reads only the chunks that cover
 /// `targets`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn connected_of<T: ReadTables>(
     tables: &T,
     targets: &RoaringBitmap,
@@ -157,9 +136,6 @@ pub fn connected_of<T: ReadTables>(
 }
 
 /// The lost targets among `targets`. Reads only their chunks.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn lost_of<T: ReadTables>(
     tables: &T,
     targets: &RoaringBitmap,
@@ -175,9 +151,6 @@ pub fn lost_of<T: ReadTables>(
 
 /// The targets that the leader declared lost and that have not connected since. This reads a
 /// timestamp for every lost target of the fleet, so use [`lost_of`] for a single environment.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn lost<T: ReadTables>(tables: &T) -> Result<RoaringBitmap, TablesError> {
     read_set::<LostTargets, T>(tables, Key::all())
 }

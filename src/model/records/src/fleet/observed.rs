@@ -278,9 +278,6 @@ pub struct ObservedSets {
 
 impl ObservedSets {
     /// Reads the sets of `targets`. Reads one record for each chunk.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of<T: ReadTables>(
         tables: &T,
         deployment: &DeploymentId,

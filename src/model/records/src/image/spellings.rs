@@ -28,9 +28,6 @@ pub fn recordable(name: &ImageName) -> ImageName {
 }
 
 /// Reads the names that mean the same as `name`. The one that is spelled like it comes first.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn names_like<T: ReadTables>(
     tables: &T,
     name: &ImageName,

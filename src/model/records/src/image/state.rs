@@ -77,9 +77,6 @@ pub enum ImageAction {
 }
 
 /// Reads the record of the image with this name or digest.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn find_stored<T: ReadTables>(
     tables: &T,
     name: &str,
@@ -95,9 +92,6 @@ pub fn find_stored<T: ReadTables>(
 }
 
 /// Reads the image with this name or digest.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn find<T: ReadTables>(tables: &T, name: &str) -> Result<Option<Image>, TablesError> {
     Ok(find_stored(tables, name)?.map(|stored| stored.image))
 }

@@ -38,9 +38,6 @@ pub struct Restore {
 
 impl Restore {
     /// Reads the record.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn load<T: ReadTables>(tables: &T) -> Result<Option<Self>, TablesError> {
         tables.get(&Key::all())
     }

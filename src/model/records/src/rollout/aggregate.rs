@@ -161,18 +161,12 @@ impl Rollout {
 
 impl Rollout {
     /// Reads the rollout `id`. This reads records for every chunk of its targets.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn load<T: ReadTables>(tables: &T, id: RolloutId) -> Result<Option<Self>, TablesError> {
         let head: Option<RolloutHead> = tables.get(&key(id.0))?;
         head.map(|head| Self::with_head(tables, head)).transpose()
     }
 
     /// Reads the rollout whose head is `head`.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn with_head<T: ReadTables>(tables: &T, head: RolloutHead) -> Result<Self, TablesError> {
         let rollout = Self::without_targets(tables, head)?;
         if !rollout.has_plan() {
@@ -241,9 +235,6 @@ impl Rollout {
 
     /// Like [`Self::with_head`], but leaves the waves and sets empty. Meant for lists, because it
     /// needs only three records however many targets the rollout has.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn without_targets<T: ReadTables>(
         tables: &T,
         head: RolloutHead,
@@ -265,9 +256,6 @@ impl Rollout {
 
     /// Writes the head, and the records that differ from `stored`. `stored` is the rollout as it
     /// was read, or None for a new rollout.
-    ///
-    /// # Errors
-    /// When state cannot be written.
     pub fn store<T: Tables>(
         mut self,
         tables: &mut T,

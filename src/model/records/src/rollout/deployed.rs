@@ -14,9 +14,6 @@ pub fn deployments_in<T: ReadTables>(
 }
 
 /// The deployments of `pipeline`, by environment.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn deployments_of<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,

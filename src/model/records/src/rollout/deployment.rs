@@ -257,9 +257,6 @@ impl Deployment {
 
 /// The rollback of `deployment` that is waiting for its plan or is changing targets. None if that
 /// rollback was aborted.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn running_rollback<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -274,9 +271,6 @@ pub fn running_rollback<T: ReadTables>(
 /// The release that a rollback returns to by default: the last good release before the current one.
 /// While a rollback is running, the default is that rollback's release, so that two people who
 /// request a rollback do not go back twice.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn default_goal<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -304,9 +298,6 @@ pub fn default_goal<T: ReadTables>(
 
 /// The newest release after `goal` that is marked irreversible and was tried in this deployment.
 /// Going to `goal` does not undo its effects.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn irreversible_since<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,

@@ -43,9 +43,6 @@ pub struct TargetSample {
 
 impl TargetSample {
     /// Reads the names of the first of `targets`.
-    ///
-    /// # Errors
-    /// [`TablesError`] when state cannot be read.
     pub fn of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<Self, TablesError> {
         let mut names = Vec::new();
         for index in targets.iter().take(SAMPLE_NAMES_MAX) {

@@ -339,9 +339,6 @@ impl OpenRollout {
     }
 
     /// The rollouts that have not ended, however many there are.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn all<T: ReadTables>(tables: &T) -> Result<Vec<RolloutId>, TablesError> {
         let mut all = Vec::new();
         tables.for_each(Scan::all(), |open: Self| all.push(open.rollout))?;

@@ -160,9 +160,6 @@ pub struct ReleaseSecrets {
 
 impl ReleaseSecrets {
     /// Reads the record of `release`, or returns an empty one.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn load<T: ReadTables>(tables: &T, release: &ReleaseId) -> Result<Self, TablesError> {
         let empty = || Self { release: release.clone(), git_ref: None, pins: BTreeMap::new() };
         Ok(tables.get(&release_key(release))?.unwrap_or_else(empty))

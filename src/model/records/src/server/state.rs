@@ -121,9 +121,6 @@ impl Servers {
 
     /// Reads the record. It has no members before the cluster is founded, or on a joining server
     /// that has not received any state yet.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn load<T: ReadTables>(tables: &T) -> Result<Self, TablesError> {
         Ok(tables.get(&Key::all())?.unwrap_or_default())
     }

@@ -163,9 +163,6 @@ pub struct TaskHistory {
 
 impl TaskHistory {
     /// Reads the record of a deployment, or returns an empty one.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn load<T: ReadTables>(
         tables: &T,
         pipeline: &PipelineName,
@@ -185,9 +182,6 @@ impl TaskHistory {
     }
 
     /// Reads the runs that have not ended, oldest first.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn open_runs<T: ReadTables>(&self, tables: &T) -> Result<Vec<TaskRun>, TablesError> {
         self.open.iter().filter_map(|id| tables.get(&key(id.0)).transpose()).collect()
     }

@@ -66,9 +66,6 @@ pub enum TokenState {
 impl Token {
     /// Reads the token whose secret has `hash`, whether it is valid or not. The lookup's timing may
     /// leak information about hashes, but a hash does not reveal a secret.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn find<T: ReadTables>(tables: &T, hash: &Digest) -> Result<Option<Self>, TablesError> {
         Ok(tables.get::<Self>(&key(TokenId::of(hash).0))?.filter(|token| token.hash == *hash))
     }
@@ -100,9 +97,6 @@ impl Token {
 
     /// The state at `now` as it is shown to people. A join token that a CA rotation has invalidated
     /// is shown as revoked.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn shown_state<T: ReadTables>(
         &self,
         tables: &T,
@@ -238,9 +232,6 @@ impl Record for TokenByExpiry {
 }
 
 /// The first time after `now` at which the token of an agent, runner or gateway expires.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn next_machine_expiry<T: ReadTables>(
     tables: &T,
     now: Timestamp,

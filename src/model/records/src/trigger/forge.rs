@@ -160,9 +160,6 @@ pub struct PushedRef {
 
 impl ForgeEvent {
     /// Whether this event may give the pipeline of `trigger` something new to consider.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn is_news<T: ReadTables>(
         &self,
         tables: &T,

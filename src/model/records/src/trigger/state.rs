@@ -135,9 +135,6 @@ impl Record for TriggerByRepository {
 
 /// Returns the full name of the default branch of the pipeline's repository, if it is known. Pushes
 /// and builds of that branch go before the pipeline's others.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn default_ref(
     tables: &impl ReadTables,
     pipeline: &Pipeline,

@@ -88,9 +88,6 @@ pub trait StatusSender: Send + Sync {
 }
 
 /// Reads the forge that gets the statuses of `pipeline`, with the name of the repository there.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn destination<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,

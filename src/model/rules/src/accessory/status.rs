@@ -47,9 +47,6 @@ pub struct Changes {
 }
 
 /// The accessories of `pipeline` that run or should run, by environment and name.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn statuses<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
@@ -72,9 +69,6 @@ pub fn statuses<T: ReadTables>(
 }
 
 /// Compares the accessories of `owner` with their definitions in `file`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn compare<T: ReadTables>(
     tables: &T,
     owner: &DeploymentId,

@@ -21,9 +21,6 @@ use crate::{
 };
 
 /// Lists how `action` would change instances and protections. Empty if it would be rejected.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn effects<T: ReadTables>(
     tables: &T,
     action: &Action,

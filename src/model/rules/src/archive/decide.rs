@@ -72,9 +72,6 @@ pub enum EntryDecision {
 }
 
 /// Decides on `entry` at `now`, assuming that a segment holds its record.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn decide_entry<T: ReadTables>(
     tables: &T,
     entry: &ArchiveEntry,
@@ -191,9 +188,6 @@ pub enum RecordStep {
 
 /// Decides on the records that are due at `now`. None if no records are due, or while waiting for
 /// enough records to fill a segment.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn next_record_step<T: ReadTables>(
     tables: &T,
     now: Timestamp,
@@ -241,9 +235,6 @@ pub struct EventsToSeal {
 
 /// Decides which events to archive at `now`, given the time of the oldest event in the event log.
 /// None while there are too few.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn events_to_seal<T: ReadTables>(
     tables: &T,
     now: Timestamp,
@@ -292,9 +283,6 @@ pub struct Merge {
 }
 
 /// Returns the segments to merge next. None while no level has [`SEGMENTS_MERGED`].
-///
-/// # Errors
-/// When state cannot be read.
 pub fn next_merge<T: ReadTables>(tables: &T) -> Result<Option<Merge>, TablesError> {
     for kind in ArchiveKind::ALL {
         let mut by_level: BTreeMap<u32, Vec<ArchiveSegment>> = BTreeMap::new();

@@ -13,9 +13,6 @@ use swell_wire::build::assignment::{Assignment, AttemptKey};
 use crate::ownership;
 
 /// Reads the assignments of `runner`, ordered by build.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn assignments<T: ReadTables>(
     tables: &T,
     runner: &RunnerName,
@@ -40,9 +37,6 @@ pub fn assignments<T: ReadTables>(
 }
 
 /// Reads the build of an attempt. None unless the attempt is live and assigned to `runner`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn assigned_build<T: ReadTables>(
     tables: &T,
     runner: &RunnerName,
@@ -56,9 +50,6 @@ pub fn assigned_build<T: ReadTables>(
 
 /// Whether `runner` may fetch a hosted repository. The runner needs a live attempt that builds from
 /// the repository or is allowed to use it as a submodule.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn may_fetch<T: ReadTables>(
     tables: &T,
     runner: &RunnerName,

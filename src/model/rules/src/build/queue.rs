@@ -24,9 +24,6 @@ use super::schedule::{BuildWait, PipelineUsage, RunnerCapacity, SchedulerInput};
 
 /// Reads the scheduler's input from state. The caller supplies the `connected` runners, because
 /// state does not record connections.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn scheduler_input<T: ReadTables>(
     tables: &T,
     connected: &BTreeSet<RunnerName>,
@@ -56,9 +53,6 @@ pub fn scheduler_input<T: ReadTables>(
 
 /// The resources that the pipeline's newest release requested. They serve as the estimate for a
 /// build whose pipeline file has not been read yet.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn expected_resources<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
@@ -70,9 +64,6 @@ pub fn expected_resources<T: ReadTables>(
 }
 
 /// Whether all builds must wait because the content store has no room for their artifacts.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn is_queue_held<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
     Ok(Cluster::load(tables)?.content_level == Level::High)
 }
@@ -88,9 +79,6 @@ pub struct QueueStatus {
 }
 
 /// Returns what each queued build waits for, as the scheduler decides it.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn queue_status<T: ReadTables>(
     tables: &T,
     connected: &BTreeSet<RunnerName>,

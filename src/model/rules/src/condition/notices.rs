@@ -31,9 +31,6 @@ pub fn bad_end(deployment: &Deployment) -> Option<(ConditionKind, &PastRollout)>
 
 /// Whether the failed rollout `id` still needs a person. It does not once a later rollout has
 /// deployed a release, or once the targets are healthy on a stable release that may run.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn needs_repair<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -53,9 +50,6 @@ pub fn needs_repair<T: ReadTables>(
 }
 
 /// The newest build of the default branch of `pipeline`, if it has failed.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn failed_build<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,

@@ -44,9 +44,6 @@ pub struct LeaderObservations {
 
 /// The conditions that follow from the state at the wall-clock time `now`. This reads the health of
 /// every deployment.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn find_in_state<T: ReadTables>(
     tables: &T,
     now: Timestamp,
@@ -78,9 +75,6 @@ pub fn find_in_state<T: ReadTables>(
 }
 
 /// The conditions that only the leader can find.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn find_observed<T: ReadTables>(
     tables: &T,
     observed: &LeaderObservations,

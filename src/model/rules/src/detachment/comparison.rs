@@ -66,9 +66,6 @@ impl StoppedJobs {
 
 impl Comparison {
     /// `None` unless `deployment` is detached.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of<T: ReadTables>(
         tables: &T,
         deployment: &Deployment,

@@ -167,9 +167,6 @@ fn unsurveyed<T: ReadTables>(
 }
 
 /// The deployments that may attach now, for a leader that has been in office for `waited`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn attachable<T: ReadTables>(
     tables: &T,
     waited: Duration,

@@ -79,9 +79,6 @@ pub fn check_attached<T: ReadTables>(
 
 /// Whether a run was created before a restore. Its agent lets it finish even if the state does not
 /// have it open, because it may be a migration.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn is_earlier_task<T: ReadTables>(tables: &T, id: TaskId) -> Result<bool, TablesError> {
     let Some(restore) = Restore::load(tables)? else { return Ok(false) };
     Ok(!(restore.first_task..=Cluster::load(tables)?.last_task).contains(&id.0))
@@ -314,9 +311,6 @@ fn detached(deployment: &Deployment) -> RuleError {
 }
 
 /// Whether a restored state still holds reports from before the restore.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn has_stale_reports<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
     Ok(!tables.scan::<Observation>(&Scan::all(), 1)?.is_empty()
         || !tables.scan::<ObservedTargets>(&Scan::all(), 1)?.is_empty())

@@ -16,9 +16,6 @@ use swell_wire::distribution::ArtifactRef;
 ///
 /// Both archives must belong to one deployment of the target. The target may therefore read both,
 /// and can ask for only a few different patches. A rollback gets no patch, so it waits for none.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn patch_base<T: ReadTables>(
     tables: &T,
     target: u32,

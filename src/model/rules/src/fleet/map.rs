@@ -60,9 +60,6 @@ pub struct FleetMap {
 impl FleetMap {
     /// Reads the map of one pipeline, or of all. With `only`, which is sorted, a map of all
     /// pipelines leaves the others out.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of<T: ReadTables>(
         tables: &T,
         pipeline: Option<&PipelineName>,

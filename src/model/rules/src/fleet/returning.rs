@@ -65,9 +65,6 @@ impl ReturningAgent {
     /// A machine that replaces another never hears of the deployments that it should not run.
     /// Without these reports, gateways would keep routing to the ports of those deployments, which
     /// other services may get. Reads one record for each deployment in the target's chunk.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn missing_reports<T: ReadTables>(
         &self,
         tables: &T,

@@ -110,9 +110,6 @@ pub fn plan_for<T: ReadTables>(
 }
 
 /// Plans the pull of `name`, without asking for whom.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn plan<T: ReadTables>(
     tables: &T,
     name: &ImageName,

@@ -116,9 +116,6 @@ fn open_builds<T: ReadTables>(
 
 /// Lists the effects that `action` would have on dependents if it were applied now. Destructive
 /// consequences come first. `placement::effects` has the instances that move.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn consequences<T: ReadTables>(
     tables: &T,
     action: &Action,

@@ -34,9 +34,6 @@ pub struct Leftovers {
 impl Leftovers {
     /// Reads the leftovers of a pipeline, a repository or a target. This reads a few records per
     /// 1,024 targets.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of<T: ReadTables>(tables: &T, subject: &Subject) -> Result<Self, TablesError> {
         let mut left = RoaringBitmap::new();
         if let Subject::Pipeline(pipeline) = subject {

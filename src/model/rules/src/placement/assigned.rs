@@ -58,9 +58,6 @@ impl AssignedService {
 
 impl AssignedInstances {
     /// Reads the instances of `deployment`.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Self, TablesError> {
         Self::with(tables, deployment, &deployment.placement)
     }

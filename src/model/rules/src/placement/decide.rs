@@ -26,9 +26,6 @@ use super::{
 };
 
 /// The commands that bring all placements up to date, and that let finished targets leave.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn due_actions<T: ReadTables>(tables: &T) -> Result<Vec<Action>, TablesError> {
     let mut actions = Vec::new();
     for environment in tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {

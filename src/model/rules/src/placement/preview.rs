@@ -22,9 +22,6 @@ pub enum ReleaseChange {
 }
 
 /// Compares what `release` asks for with what runs in `environment`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn release_changes<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,

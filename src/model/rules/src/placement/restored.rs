@@ -25,9 +25,6 @@ pub struct DataConflict {
 
 /// Whether the targets report exactly the instances that the placement gives them. Nothing is
 /// expected of `newcomers`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn matches_reports<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -59,9 +56,6 @@ fn data_homes(placement: &Placement) -> RoaringBitmap {
 
 /// The services whose data seems to have moved since the backup. Further instances beside the
 /// bound ones are no conflict: the next deploy binds them where they run.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn data_conflicts<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -85,9 +79,6 @@ pub fn data_conflicts<T: ReadTables>(
 
 /// The targets that have the data of `service`. While a deployment is detached, its bindings are
 /// those of the backup, so reports count first. `None` if no data is known.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn data_targets<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,

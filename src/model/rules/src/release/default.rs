@@ -27,9 +27,6 @@ pub(crate) fn is_default_branch<T: ReadTables>(
 
 /// Reads the default release. None if the default branch has no release, or if the release has been
 /// archived.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn default_release<T: ReadTables>(
     tables: &T,
     pipeline: &Pipeline,

@@ -26,9 +26,6 @@ const EVICTED_AGE_MIN: Millis = LEASE;
 
 /// Returns at most `limit` artifacts that nothing needs and that have expired at `now`. Reads no
 /// more records than it returns.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn expired_artifacts<T: ReadTables>(
     tables: &T,
     now: Timestamp,
@@ -72,9 +69,6 @@ pub(crate) fn is_evictable(artifact: &Artifact, level: Level, now: Timestamp) ->
 /// Returns at most `limit` unneeded artifacts to evict when the content store has reached a water
 /// mark. Artifacts that expire soonest come first. Artifacts from the last hour are skipped, no
 /// matter how many there are.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn evictable_artifacts<T: ReadTables>(
     tables: &T,
     limit: usize,
@@ -100,9 +94,6 @@ pub fn evictable_artifacts<T: ReadTables>(
 }
 
 /// Filters `artifacts` to those that are deleted according to state.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn deleted_among<T: ReadTables>(
     tables: &T,
     artifacts: Vec<Digest>,
@@ -119,9 +110,6 @@ pub fn deleted_among<T: ReadTables>(
 
 /// Filters the deleted `artifacts` to those whose bytes may be removed. A layer is kept as long as
 /// an image contains it.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn without_layers<T: ReadTables>(
     tables: &T,
     mut artifacts: Vec<Digest>,

@@ -67,9 +67,6 @@ pub struct UnhealthySince(BTreeMap<u32, Timestamp>);
 impl UnhealthySince {
     /// Reads the reports of `members`, and returns the targets that have been unhealthy for their
     /// service's `restart_after`.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn overdue<T: ReadTables>(
         &mut self,
         tables: &T,

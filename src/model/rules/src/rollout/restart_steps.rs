@@ -24,9 +24,6 @@ pub(crate) enum RestartStep {
 
 /// The command that advances the restart of `deployment`, if a step is due. `waited` is the time
 /// since the current batch began.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn next<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,

@@ -138,9 +138,6 @@ impl StepClock {
 /// When every straggler has followed, is disconnected or is cordoned, a final step without targets
 /// clears the targets that are healthy or have missed the deadline. They must not count against the
 /// next rollout.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn next<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,

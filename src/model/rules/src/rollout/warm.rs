@@ -37,9 +37,6 @@ pub(super) fn is_warm_enough<T: ReadTables>(
 
 /// The command that stops the next warm release of `pipeline`, and the time at which it is due.
 /// None if no environment has a warm release.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn next_warm_stop<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,

@@ -302,9 +302,6 @@ pub struct Replacement {
 
 /// Lists the pinned versions that `release` no longer gets in `environment`, with their
 /// replacements.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn replacements<T: ReadTables>(
     tables: &T,
     release: &ReleaseId,
@@ -343,9 +340,6 @@ pub struct Usage {
 
 /// Lists the releases that pin `secret` and are either running or waiting for their rollout. Only
 /// pipelines in the secret's scopes are searched. The order is that in which to try a new value.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, TablesError> {
     let mut found = Vec::new();
     for pipeline in

@@ -32,9 +32,6 @@ pub enum Step {
 }
 
 /// The step that is due for `run` at `now`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn due_step<T: ReadTables>(
     tables: &T,
     run: &TaskRun,
@@ -97,9 +94,6 @@ fn is_given_up<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<bool, TablesE
 
 /// The open migration of an earlier rollout that the migration `run` must wait for. Two migrations
 /// of a deployment never run at once.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn earlier_migration<T: ReadTables>(
     tables: &T,
     run: &TaskRun,
@@ -129,9 +123,6 @@ pub enum TaskWait {
 }
 
 /// Why `run` has no target. None if it has one, or is not queued.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn waits_for<T: ReadTables>(
     tables: &T,
     run: &TaskRun,

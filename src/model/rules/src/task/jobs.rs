@@ -14,9 +14,6 @@ use crate::placement;
 ///
 /// For a detached accessory, that is the release in the backup, as long as it runs where the backup
 /// says, and no target has another release or secret. Targets that do not run it may be silent.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn release_of_jobs<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,

@@ -16,9 +16,6 @@ use swell_values::{
 };
 
 /// Whether the holder of `grant`, whose role may download artifacts, may download this one.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn may_download<T: ReadTables>(
     tables: &T,
     grant: &Grant,
@@ -40,9 +37,6 @@ pub fn may_download<T: ReadTables>(
 /// - The reader must be connected. This excludes an agent whose token was revoked.
 /// - The reader's environment must need the artifact, so that no reader can fill the cache with old
 ///   artifacts.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn may_download_for<T: ReadTables>(
     tables: &T,
     grant: &Grant,

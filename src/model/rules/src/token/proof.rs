@@ -44,9 +44,6 @@ impl Proof {
     ///
     /// Two checks are left to later steps. The join checks whether a join token has expired or is
     /// used up, and the renewal checks whether a key has lapsed.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn check<T: ReadTables>(
         self,
         tables: &T,

@@ -29,9 +29,6 @@ pub enum Reach {
 
 /// The secrets with which a delivery to `hook` may be signed. A pipeline without its own secret
 /// uses its forge's secret.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn secrets_of(
     tables: &impl ReadTables,
     hook: &Hook,
@@ -66,9 +63,6 @@ pub fn secrets_of(
 }
 
 /// The pipelines within `reaches` for which `delivery` may bring something new.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn concerned(
     tables: &impl ReadTables,
     reaches: Vec<Reach>,

@@ -49,18 +49,12 @@ pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
 }
 
 /// Whether the state is that of version 0.1.0.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn is_needed<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
     Ok(Servers::load(tables)?.feature_level < FeatureLevels::SUPPORTED.min)
 }
 
 /// Records that the state was converted after the event `after`. Between [`convert`] and this call,
 /// the caller applies the commands that version 0.1.0 had accepted and not yet applied.
-///
-/// # Errors
-/// When state cannot be read or written.
 pub fn finish<T: Tables>(tables: &mut T, after: EventSeq) -> Result<(), TablesError> {
     // This comes last, because outdated machines make the rules reject some of those commands.
     outdated_machines::convert(tables)?;

@@ -32,9 +32,6 @@ use crate::routes::changes::RecentChanges;
 
 impl Routes {
     /// The routes as of the log index `applied`.
-    ///
-    /// # Errors
-    /// When the tables cannot be read.
     pub fn from_tables<T: ReadReports>(tables: &T, applied: u64) -> Result<Self, TablesError> {
         let cluster = Cluster::load(tables)?;
         let mut routes = Self {

@@ -10,9 +10,6 @@ use swell_values::ids::{RolloutId, ServiceName};
 use swell_wire::routing::{measurement::AssetCounts, traffic::TrialAssets};
 
 /// The verdicts of a rollout so far, oldest first.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn verdicts_of<T: ReadTables>(
     tables: &T,
     rollout: RolloutId,

@@ -50,9 +50,6 @@ pub struct Readings {
 /// The action that follows from `readings` after the current step has been watched for `elapsed`.
 /// None while no check has concluded. A paused rollout can still fail, because its release may
 /// still have traffic.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn next_check<T: ReadTables>(
     tables: &T,
     rollout: &RolloutHead,

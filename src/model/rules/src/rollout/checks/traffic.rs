@@ -45,9 +45,6 @@ pub struct GatewaySilence(BTreeMap<GatewayId, Millis>);
 impl GatewaySilence {
     /// Builds a reading from `traffic` at `now`. Every registered gateway that serves a service of
     /// `split` but is missing from `traffic` is listed as silent, unless it is lost.
-    ///
-    /// # Errors
-    /// [`TablesError`] when state cannot be read.
     pub fn reading<T: ReadTables>(
         &mut self,
         tables: &T,

@@ -14,9 +14,6 @@ use super::{Conditions, Next, next};
 /// The [`Conditions::elapsed`] at which [`next`] decides differently, with another action or
 /// another reason to wait. `present` is the current decision, which was made from `seen`. None if
 /// only a change of records can end the wait.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn next_due<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,

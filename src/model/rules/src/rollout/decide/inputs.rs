@@ -31,9 +31,6 @@ impl RolloutInputs {
     }
 
     /// Reads the inputs of a rollout.
-    ///
-    /// # Errors
-    /// [`TablesError`] when state cannot be read.
     pub fn from_tables<T: ReadTables>(
         tables: &T,
         rollout: &RolloutHead,

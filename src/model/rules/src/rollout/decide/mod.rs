@@ -52,9 +52,6 @@ pub struct Conditions {
 impl Conditions {
     /// Reads the observations from state. On the leader, `elapsed` comes from its
     /// `StageClock`. Other servers pass the time recorded in the rollout.
-    ///
-    /// # Errors
-    /// [`TablesError`] when state cannot be read.
     pub fn from_state<T: ReadTables>(
         tables: &T,
         rollout: &Rollout,
@@ -66,9 +63,6 @@ impl Conditions {
 
     /// Builds the conditions for a caller that already knows which targets are connected and which
     /// are lost, so that they are not read from state.
-    ///
-    /// # Errors
-    /// [`TablesError`] when state cannot be read.
     pub fn with_presence<T: ReadTables>(
         tables: &T,
         rollout: &Rollout,
@@ -122,9 +116,6 @@ impl Next {
 }
 
 /// Decides what `rollout` does next.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn next<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
@@ -169,9 +160,6 @@ fn before_start<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Next
 
 /// Whether `rollout` stands still until machines are upgraded. Its time does not run meanwhile, and
 /// nothing is judged.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn awaits_upgrade<T: ReadTables>(
     tables: &T,
     rollout: &RolloutHead,
@@ -205,9 +193,6 @@ fn going_forward<T: ReadTables>(
 /// A leader that has led for less than [`TARGET_GRACE`] does not know the state of these members
 /// yet, because their agents are still reconnecting. A plan made now would fill its first wave with
 /// the agents that reconnected fastest. A rollback never waits.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn awaits_members<T: ReadTables>(
     tables: &T,
     rollout: &RolloutHead,
@@ -223,9 +208,6 @@ pub fn awaits_members<T: ReadTables>(
 /// Plans a rollout that nothing else blocks. Returns the action that starts the rollout, or the
 /// action that rejects it if no plan can be made. Takes a quarter of a second for 50,000 targets.
 /// `secret` must be random, and becomes the secret of the split.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn start_or_reject<T: ReadTables>(
     tables: &T,
     rollout: &RolloutHead,
@@ -250,9 +232,6 @@ pub fn start_or_reject<T: ReadTables>(
 /// The action for a rollout that waits for its release to be healthy in another environment.
 /// Records the promotion if the requirement is met at `now`, and rejects the rollout if it can
 /// never be met. None while the rollout must keep waiting.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
 pub fn promotion_step<T: ReadTables>(
     tables: &T,
     rollout: &RolloutHead,

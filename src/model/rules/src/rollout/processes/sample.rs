@@ -29,9 +29,6 @@ pub struct Sample {
 impl Sample {
     /// Takes the targets that changed first, and those that change last. None unless the rollout
     /// has begun to replace another release.
-    ///
-    /// # Errors
-    /// When state cannot be read.
     pub fn of<T: ReadTables>(tables: &T, head: &RolloutHead) -> Result<Option<Self>, TablesError> {
         let Some(old) = &head.stable else { return Ok(None) };
         if head.purpose != Purpose::Deploy || *old == head.release || !head.has_tried_release() {

@@ -79,9 +79,6 @@ impl Timer {
 }
 
 /// The next step of the watch over the release of `rollout`, at the wall-clock time `now`.
-///
-/// # Errors
-/// When state cannot be read.
 pub fn next_watch_step<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
