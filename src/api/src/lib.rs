@@ -16,6 +16,7 @@ pub mod pipeline;
 pub mod problem;
 pub mod processes;
 pub mod reason;
+pub mod remedy;
 pub mod request;
 pub mod rollout;
 mod tolerant;

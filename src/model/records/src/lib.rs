@@ -5,6 +5,7 @@
 //! refuse them (`rejection`). These modules are shared by all subjects:
 //! - `tables`: how records are stored and read
 //! - `command`, `rejection`, `idempotency`: a request for a change, and its answer
+//! - `remedy`: what a person can do about a refusal or a condition
 //! - `event`, `change`: what people and subscribers learn about a change
 
 pub mod access;
@@ -38,6 +39,7 @@ pub mod registry;
 pub mod rejection;
 pub mod release;
 pub mod release_content;
+pub mod remedy;
 pub mod repository;
 pub mod restore;
 pub mod rollout;

@@ -1,0 +1,110 @@
+//! The remedies that are no command: waiting, and steps outside Groundswell.
+
+use serde::{Deserialize, Serialize};
+use swell_values::{
+    ids::{EnvironmentName, PipelineName, RolloutId, ServiceName, TargetName, TaskId},
+    units::Millis,
+};
+
+/// What to wait for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Wait {
+    /// The cluster goes on by itself, and nobody has to repeat anything.
+    Nothing,
+    Moment,
+    For(Millis),
+    Rollout(RolloutId),
+    Task(TaskId),
+    Restart,
+    Builds,
+    Tasks,
+    /// The end of a freeze.
+    Freeze,
+    /// The time after which a disconnected target counts as lost.
+    Lost(TargetName),
+}
+
+/// A step outside Groundswell.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Starts an agent with labels that the environment selects.
+    AddTarget(EnvironmentName),
+    /// Brings the machine back, or starts its agent.
+    StartAgent(TargetName),
+    /// Brings back or removes the targets of the environment that are away.
+    ReconnectTargets(EnvironmentName),
+    /// Brings back the target that has the data of this service.
+    ReconnectData(ServiceName),
+    StopAgent(TargetName),
+    StopGateway,
+    FreeDisk(TargetName),
+    WidenPorts(TargetName),
+    /// Gives the joining agent another address or port range.
+    ChangeAddress,
+    /// Gives the joining agent the address that it connects from.
+    UseOwnAddress,
+    RenameMachine,
+    ForgetIdentity,
+    JoinWithCurrentLabels,
+    EditAgentSettings,
+    UpgradeMachines,
+    /// Lets another target run the service.
+    AddInstance(ServiceName),
+    /// Gives each environment its own targets.
+    SeparateTargets,
+
+    /// Changes the code or swell.toml, and pushes.
+    PushFix,
+    /// Commits and pushes a change that takes a build.
+    PushChange,
+    /// Commits a change, and pushes it to one of these branches.
+    PushTo(Vec<String>),
+    /// Pushes the newest commit again, after a restore has lost it.
+    PushNewest,
+    PushNewTag,
+    RevertCommits,
+    MergeAndPush,
+    /// Deploys a changed swell.toml, so that an accessory has a pending change.
+    DeployDefinition,
+    /// Changes an accessory in the swell.toml or the secrets of this pipeline.
+    EditOwner(PipelineName),
+    /// Adds a section of this kind to swell.toml, such as `task`.
+    AddSection(String),
+    /// Gives the service, if it is known, a private network in swell.toml.
+    UsePrivateNetwork(Option<String>),
+    ChooseFreePort,
+    /// Declares the directory of a database file as `data` or `disposable`.
+    DeclareData,
+    /// Limits the query of a gate to the pipeline's own metrics.
+    LimitQuery,
+    /// Deploys a release that does not need a secret.
+    StopUsingSecret,
+
+    AskAdministrator,
+    AskOwner,
+    AskOperator,
+    AskOneOf(Vec<String>),
+    AskForApproval(RolloutId),
+    AskToUpload {
+        environment: EnvironmentName,
+        uploader: String,
+    },
+    SignInAgain,
+    VerifyAddress,
+    UseSingleSignOn,
+
+    /// Removes what needs the resource, or what it owns.
+    RemoveDependents,
+    /// Removes some resources of a kind that has reached its limit.
+    RemoveSome,
+    CorrectClock,
+    ReconnectServers,
+    /// Gives the joining server another name or peer address.
+    RenameServer,
+    LeaveLoopback,
+    UpgradeServers,
+    RestoreEarlierBackup,
+    ReportDefect,
+}
