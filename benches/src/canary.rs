@@ -2,18 +2,14 @@
 //! requests that fail until traffic has moved back, and the time until `swell rollback` takes
 //! effect. The service is the one from the system tests.
 
-use std::{
-    fs,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
 use hyper::{Request, StatusCode};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     task::JoinSet,
     time::{Instant, interval, sleep},
@@ -148,7 +144,7 @@ impl Users {
                         Err(_) => false,
                     };
                     if !is_good {
-                        let mut met = met.lock().unwrap_or_else(PoisonError::into_inner);
+                        let mut met = met.lock();
                         *met = Met { failed: met.failed + 1, last_failure: Some(Instant::now()) };
                     }
                 });
@@ -158,6 +154,6 @@ impl Users {
     }
 
     fn met(&self) -> MutexGuard<'_, Met> {
-        self.met.lock().unwrap_or_else(PoisonError::into_inner)
+        self.met.lock()
     }
 }

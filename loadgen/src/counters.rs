@@ -3,12 +3,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use swell_values::ids::{PipelineName, ReleaseId};
 use tokio::{sync::Notify, time::timeout};
@@ -142,7 +141,7 @@ impl Counters {
             return;
         }
         let now = Instant::now();
-        let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut timeline = self.timeline.lock();
         for notice in notices {
             match notice {
                 Notice::Assigned(release) => {
@@ -165,18 +164,18 @@ impl Counters {
 
     /// Clears the timeline, so that counting restarts at zero.
     pub fn clear_timeline(&self) {
-        *self.timeline.lock().unwrap_or_else(PoisonError::into_inner) = Timeline::default();
+        *self.timeline.lock() = Timeline::default();
     }
 
     /// Takes what happened to each release since the last call, for a process that sums up several
     /// generators.
     pub fn take_releases(&self) -> BTreeMap<ReleaseId, ReleaseSpans> {
-        std::mem::take(&mut self.timeline.lock().unwrap_or_else(PoisonError::into_inner).releases)
+        std::mem::take(&mut self.timeline.lock().releases)
     }
 
     /// A copy of the timeline.
     pub fn timeline(&self) -> Timeline {
-        self.timeline.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.timeline.lock().clone()
     }
 
     /// A copy of the totals.
@@ -215,7 +214,7 @@ impl Counters {
                 // missed.
                 changed.as_mut().enable();
                 {
-                    let timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+                    let timeline = self.timeline.lock();
                     if condition(&self.totals(), &timeline) {
                         return;
                     }

@@ -9,11 +9,12 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Instant, SystemTime},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use parking_lot::Mutex;
 use swell_actors::{ArchiveSource, Archiver};
 use swell_artifacts::{
     segments::events::{EventsWriter, SealedEvents},
@@ -501,7 +502,7 @@ impl Maker {
         }
 
         drop(archiver);
-        let folder = source.folder.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let folder = source.folder.lock().take();
         Ok(folder.context("the directory is closed already")?.finish().await?)
     }
 }
@@ -514,7 +515,7 @@ struct Shared {
 
 impl Shared {
     fn apply(&self, command: &Command) -> Result<Outcome, ProposeError> {
-        let mut folder = self.folder.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut folder = self.folder.lock();
         let stopped = |why: String| ProposeError::Stopped(why);
         let folder =
             folder.as_mut().ok_or_else(|| stopped("the directory is closed".to_owned()))?;
@@ -528,7 +529,7 @@ impl Shared {
 
 impl ArchiveSource for Shared {
     fn view(&self) -> View {
-        let folder = self.folder.lock().unwrap_or_else(PoisonError::into_inner);
+        let folder = self.folder.lock();
         // The value is taken out only after the archiver has finished.
         folder
             .as_ref()

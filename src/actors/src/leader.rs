@@ -8,11 +8,12 @@
 use std::{
     collections::{BTreeMap, HashMap},
     hash::{DefaultHasher, Hash as _, Hasher as _},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -87,7 +88,7 @@ impl Inbox {
             ..
         } = affected;
 
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.lock();
         let was_empty = waiting.is_empty();
         waiting.extend(scheduler.then_some((Controller::Scheduler, true)));
         waiting.extend(cleanup.then_some((Controller::Cleanup, true)));
@@ -109,7 +110,7 @@ impl Inbox {
 
     /// Takes the actors to wake, each with whether to spawn it if it is missing.
     fn take(&self) -> BTreeMap<Controller, bool> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 

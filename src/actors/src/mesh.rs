@@ -8,14 +8,9 @@
 mod actors;
 mod connection;
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, convert::Infallible, io, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use ractor::ActorCell;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
@@ -118,7 +113,7 @@ impl Mesh {
     }
 
     fn sessions(&self) -> MutexGuard<'_, BTreeMap<u64, Session>> {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         sessions.retain(|_, session| !session.ended.is_cancelled());
         sessions
     }

@@ -1,9 +1,10 @@
 //! Keeps early fetches (prefetches) from crowding out the urgent fetches that a deploy or a
 //! rollback waits for. Servers and caches use this admission control.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hyper::HeaderMap;
+use parking_lot::{Mutex, MutexGuard};
 
 use swell_wire::distribution::early_requests_max;
 
@@ -47,7 +48,7 @@ impl Lanes {
     }
 
     fn running(&self) -> MutexGuard<'_, Running> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

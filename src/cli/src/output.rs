@@ -7,13 +7,11 @@ use std::{
     fmt,
     io::{self, IsTerminal as _, Write},
     str::FromStr,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use comfy_table::{ContentArrangement, Table, presets};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::failure::{Failure, Result};
@@ -184,14 +182,14 @@ impl Output {
         if self.json {
             return self.json(value);
         }
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = self.out.lock();
         out.write_all(bytes)?;
         Ok(out.flush()?)
     }
 
     /// Prints text to standard output.
     pub fn print(&self, text: &str) -> Result<()> {
-        let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = self.out.lock();
         out.write_all(harmless(text, self.color).as_bytes())?;
         Ok(out.flush()?)
     }
@@ -211,7 +209,7 @@ impl Output {
     /// Prints a line to standard error, also with `--quiet`. A closed standard error is ignored:
     /// there is nowhere left to report it.
     pub fn error_line(&self, line: impl AsRef<str>) {
-        let mut err = self.err.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut err = self.err.lock();
         err.write_all(format!("{}\n", harmless(line.as_ref(), self.color)).as_bytes())
             .and_then(|()| err.flush())
             .ok();

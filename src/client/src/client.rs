@@ -7,12 +7,13 @@ use std::{
     fs::File,
     os::fd::AsRawFd as _,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use reqwest::{
     Body, Certificate, Method, RequestBuilder, Response, StatusCode, Url, header::ACCEPT, redirect,
 };
@@ -423,7 +424,7 @@ impl Client {
     /// Asks each other server once for a fresh answer, to replace the `stale` answer of the server
     /// at `index`. If none has one, returns `stale` and prints one warning per outage.
     async fn fresh_or(&self, stale: Value, index: usize, request: BuildTry<'_>) -> Result<Value> {
-        let all_stale_at = *self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let all_stale_at = *self.all_stale_at.lock();
         if all_stale_at.is_some_and(|at| at.elapsed() < STALE_ACCEPTED_FOR) {
             return Ok(stale);
         }
@@ -440,11 +441,7 @@ impl Client {
             }
         }
 
-        let before = self
-            .all_stale_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .replace(Instant::now());
+        let before = self.all_stale_at.lock().replace(Instant::now());
         if before.is_none_or(|at| at.elapsed() >= STALE_WARNED_AGAIN_AFTER) {
             let addr = shown(&self.servers[index]);
             let warning =

@@ -13,7 +13,7 @@ use super::{
     archive::Archive,
     cache::Cache,
     error::{FetchError, SourceError},
-    limits::{PIECE_WITHIN, Pacer, Place, Quota, lock},
+    limits::{PIECE_WITHIN, Pacer, Place, Quota},
     remote::Reader,
     request::{Area, PeerRequest, Refusal, Wanted},
     state::State,
@@ -99,7 +99,7 @@ impl Answers {
         digest: Digest,
         wanted: Wanted,
     ) -> Result<Answer, Refusal> {
-        let download = lock(&self.state.downloads).get(&digest).cloned();
+        let download = self.state.downloads.lock().get(&digest).cloned();
         let planned = download.as_ref().map_or(digest, |download| download.wanted);
         if !self.state.present_plan().permits(key, planned) {
             return Err(Refusal::Forbidden);

@@ -4,17 +4,17 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{
     archive::{Archive, Folder, blocking},
     error::FetchError,
-    limits::lock,
     remote::Reader,
     state::State,
 };
@@ -90,7 +90,7 @@ impl Cache {
     /// Whether the servers let `reader` have the artifact.
     pub async fn permits(&self, reader: &Reader, digest: Digest) -> Result<bool, FetchError> {
         let asked = (reader.clone(), digest);
-        if lock(&self.permitted).get(&asked).is_some_and(|at| at.elapsed() < PERMITTED_FOR) {
+        if self.permitted.lock().get(&asked).is_some_and(|at| at.elapsed() < PERMITTED_FOR) {
             return Ok(true);
         }
 
@@ -100,7 +100,7 @@ impl Cache {
         let is_permitted =
             upstream.ask(servers, |server| async move { server.permits(digest).await }).await?;
         if is_permitted {
-            let mut permitted = lock(&self.permitted);
+            let mut permitted = self.permitted.lock();
             // Drop expired entries only when the map would grow, which keeps the amortized cost per
             // entry constant.
             if permitted.len() == permitted.capacity() {
@@ -160,7 +160,7 @@ impl Cache {
     }
 
     fn use_entry(&self, digest: Digest) -> Option<Arc<Cached>> {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let (used_at, cached) = entries.get_mut(&digest)?.used.as_mut()?;
         *used_at = Instant::now();
         Some(Arc::clone(cached))
@@ -168,7 +168,7 @@ impl Cache {
 
     /// Makes space for an artifact and opens it. None if there is no space. Blocking.
     fn add(&self, digest: Digest, manifest: Bytes) -> Result<Option<Arc<Cached>>, FetchError> {
-        let _adding = lock(&self.adding);
+        let _adding = self.adding.lock();
         if let Some(cached) = self.use_entry(digest) {
             return Ok(Some(cached));
         }
@@ -180,7 +180,7 @@ impl Cache {
             size: ByteSize(size),
             unpacked_size: ByteSize(unpacked_size),
         };
-        let is_new = !lock(&self.entries).contains_key(&digest);
+        let is_new = !self.entries.lock().contains_key(&digest);
         while is_new && !self.has_space(size) {
             if size > self.capacity.0 || !self.remove_oldest() {
                 tracing::warn!(artifact = %digest, size = %artifact.size, "the cache is too small, so targets ask the servers");
@@ -190,20 +190,22 @@ impl Cache {
 
         let archive =
             Arc::new(Archive::open(&self.folder, artifact, self.folder.allocate(artifact, 0)?));
-        lock(&self.entries)
+        self.entries
+            .lock()
             .insert(digest, Entry { size, used: None, written_at: SystemTime::now() });
         archive.set_manifest(manifest)?;
 
         let pulling = (0..archive.pieces.borrow().total()).map(|_| Default::default()).collect();
         let cached = Arc::new(Cached { archive, pulling });
-        lock(&self.entries)
+        self.entries
+            .lock()
             .entry(digest)
             .and_modify(|entry| entry.used = Some((Instant::now(), Arc::clone(&cached))));
         Ok(Some(cached))
     }
 
     fn has_space(&self, size: u64) -> bool {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let fits = entries.len() < ARTIFACTS_MAX
             && entries.values().map(|entry| entry.size).sum::<u64>() + size <= self.capacity.0;
         drop(entries);
@@ -212,7 +214,7 @@ impl Cache {
 
     /// Evicts the least recently used artifact. Returns false if all are in use.
     fn remove_oldest(&self) -> bool {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let idle_time = |entry: &Entry| match &entry.used {
             Some((at, _)) => at.elapsed(),
             None => UNUSED_FOR + entry.written_at.elapsed().unwrap_or_default(),

@@ -15,7 +15,6 @@ use super::{
     cache::Cache,
     download,
     error::FetchError,
-    limits::lock,
     port,
     state::{Download, Options, State},
 };
@@ -105,7 +104,7 @@ impl Distributor {
     /// Sets the artifacts of the releases that should run. Their pieces are kept between attempts,
     /// until they are unpacked.
     pub fn set_desired(&self, desired: Vec<(PipelineName, Digest)>) {
-        *lock(&self.state.desired) = desired;
+        *self.state.desired.lock() = desired;
         self.state.sweep_due.notify_one();
     }
 
@@ -121,7 +120,7 @@ impl Distributor {
     /// When no source delivers, the disk is too full, or the manifest is wrong.
     pub async fn obtain(&self, artifact: ArtifactRef) -> Result<Obtained, Arc<FetchError>> {
         let (download, mut failure, need) = {
-            let mut downloads = lock(&self.state.downloads);
+            let mut downloads = self.state.downloads.lock();
             // The download may be for an outdated manifest, because the servers replace a manifest
             // that they have lost.
             if let Some(outdated) =
@@ -171,9 +170,9 @@ async fn completed(download: &Download) -> Option<Arc<Archive>> {
 fn sweep(state: &Arc<State>) {
     // A restarted agent keeps all its pieces until a server has sent a plan.
     let Some(plan) = state.plan.borrow().clone() else { return };
-    let _disk = lock(&state.disk);
+    let _disk = state.disk.lock();
     let is_unpacked = &state.options.is_unpacked;
-    let desired = lock(&state.desired).clone();
+    let desired = state.desired.lock().clone();
     let awaited =
         desired.into_iter().filter(|(pipeline, digest)| !is_unpacked(Some(pipeline), *digest));
     let awaited: BTreeSet<Digest> = awaited.map(|(_, digest)| digest).collect();
@@ -194,7 +193,7 @@ fn sweep(state: &Arc<State>) {
         // An archive that is already unpacked is still offered to the neighbors, if its file
         // exists.
         let is_wanted = !is_unpacked || state.folder.file_of(digest).exists();
-        let mut downloads = lock(&state.downloads);
+        let mut downloads = state.downloads.lock();
         let is_complete = is_wanted
             && downloads
                 .entry(digest)

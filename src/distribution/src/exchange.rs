@@ -17,7 +17,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::{
     archive::Archive,
     error::{FetchError, SourceError},
-    limits::lock,
     remote::Remote,
     state::{Download, State},
 };
@@ -150,7 +149,7 @@ impl Exchange {
         let Transfers { state, download, .. } = self.transfers.clone();
         let plan = state.present_plan();
         let digest = download.wanted;
-        let dropped = lock(&download.dropped).clone();
+        let dropped = download.dropped.lock().clone();
         let entry = plan.entries(digest).next();
         self.role = entry.map_or(FetchRole::Direct, |(_, planned)| planned.role);
 
@@ -308,7 +307,7 @@ impl Transfers {
             Err(error) => match error.of_source() {
                 Some(SourceError::WrongBytes) => {
                     tracing::error!(artifact = %digest, piece, source = source.name, "a source sent wrong bytes, asking others");
-                    lock(&self.download.dropped).extend(source.target);
+                    self.download.dropped.lock().extend(source.target);
                     report.dropped.extend(source.target);
                 }
                 Some(SourceError::Unreachable(_)) => report.unreachable.extend(source.target),

@@ -1,12 +1,8 @@
 //! Rate limits and quotas on the work that other machines can cause on this one.
 
-use std::{
-    collections::HashMap,
-    hash::Hash,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, hash::Hash, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use swell_values::units::ByteSize;
@@ -16,10 +12,6 @@ pub(crate) const PIECE_WITHIN: Duration = Duration::from_secs(60);
 
 /// Sending may catch up by this much after a delay, so that a coarse timer does not lower the rate.
 const BURST: Duration = Duration::from_millis(20);
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Keeps all uploads together below a rate.
 pub(crate) struct Pacer {
@@ -35,7 +27,7 @@ impl Pacer {
     /// Waits until `bytes` may be sent.
     pub async fn pay(&self, bytes: usize) {
         let turn = {
-            let mut free_at = lock(&self.free_at);
+            let mut free_at = self.free_at.lock();
             let now = Instant::now();
             let turn = (*free_at).max(now.checked_sub(BURST).unwrap_or(now));
             *free_at = turn + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
@@ -66,7 +58,7 @@ impl<K: Eq + Hash + Copy> Quota<K> {
 
     /// Takes a slot for `holder`. Returns `None` if the holder has reached its limit.
     pub fn take(&self, holder: K) -> Option<Place<K>> {
-        let mut taken = lock(&self.taken);
+        let mut taken = self.taken.lock();
         let count = taken.entry(holder).or_default();
         (*count < self.each_max).then(|| {
             *count += 1;
@@ -77,7 +69,7 @@ impl<K: Eq + Hash + Copy> Quota<K> {
 
 impl<K: Eq + Hash> Drop for Place<K> {
     fn drop(&mut self) {
-        let mut taken = lock(&self.taken);
+        let mut taken = self.taken.lock();
         match taken.get_mut(&self.holder) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(taken.remove(&self.holder)),

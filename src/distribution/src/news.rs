@@ -1,11 +1,11 @@
 //! The reports that are waiting to be sent over the agent's session. Pending reports on the same
 //! rollout are merged, which keeps the queue small.
 
-use std::{collections::VecDeque, sync::Mutex};
+use std::collections::VecDeque;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::limits::lock;
 use swell_values::ids::RolloutId;
 use swell_wire::distribution::FetchReport;
 
@@ -22,7 +22,7 @@ pub(crate) struct News {
 impl News {
     /// Adds to the report on `rollout`.
     pub fn add(&self, rollout: Option<RolloutId>, change: impl FnOnce(&mut FetchReport)) {
-        let mut reports = lock(&self.reports);
+        let mut reports = self.reports.lock();
         let waiting = reports
             .iter()
             .position(|report| report.rollout == rollout)
@@ -46,7 +46,7 @@ impl News {
     /// Waits for reports, and takes them. Cancel safe.
     pub async fn take(&self) -> Vec<FetchReport> {
         loop {
-            let reports = std::mem::take(&mut *lock(&self.reports));
+            let reports = std::mem::take(&mut *self.reports.lock());
             if !reports.is_empty() {
                 return reports.into();
             }

@@ -16,7 +16,6 @@ use super::{
     archive::{Archive, Folder, blocking},
     error::{FetchError, SourceError},
     exchange,
-    limits::lock,
     state::{Download, State},
 };
 use swell_artifacts::patch::{Input, Patch, PatchError};
@@ -132,7 +131,7 @@ async fn fetch(
 ) -> Result<Arc<Archive>, FetchError> {
     let wanted = rebuilt.artifact.digest;
     let download = Arc::new(Download::new(patch, wanted, rebuilt.stop.child_token()));
-    lock(&state.downloads).insert(patch.digest, Arc::clone(&download));
+    state.downloads.lock().insert(patch.digest, Arc::clone(&download));
     let archive = download.open(state, false).await?;
 
     let mut needs = state.needs.subscribe();

@@ -5,17 +5,17 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     archive::{Archive, Folder, blocking},
     error::FetchError,
-    limits::lock,
     news::News,
     upstream::Upstream,
 };
@@ -180,7 +180,7 @@ impl State {
         is_planned: impl Fn(Digest) -> bool,
         spared: impl Fn(Digest) -> bool,
     ) {
-        let mut downloads = lock(&self.downloads);
+        let mut downloads = self.downloads.lock();
         let is_over = |_: &Digest, download: &mut Arc<Download>| {
             !is_planned(download.wanted) && !self.is_needed(download.wanted)
         };
@@ -204,7 +204,7 @@ impl State {
         is_needed: bool,
         work: impl Fn(&Folder) -> Result<T, FetchError>,
     ) -> Result<T, FetchError> {
-        let _disk = lock(&self.disk);
+        let _disk = self.disk.lock();
         match work(&self.folder) {
             Err(FetchError::NoSpace { needed, available, .. })
                 if is_needed && available.0 + self.unneeded_bytes() >= needed.0 =>

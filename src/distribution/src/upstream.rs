@@ -2,13 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    sync::Mutex,
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
+
 use super::{
     error::{FetchError, SourceError},
-    limits::lock,
     remote::{Reader, Remote},
 };
 use swell_session::Servers;
@@ -54,7 +54,7 @@ impl Upstream {
     ) -> Result<T, FetchError> {
         let now = Instant::now();
         sources.sort_by_cached_key(|source| {
-            lock(&self.health).get(&source.name).is_some_and(|of| of.passed_over_until > Some(now))
+            self.health.lock().get(&source.name).is_some_and(|of| of.passed_over_until > Some(now))
         });
 
         let mut last = FetchError::Stopping;
@@ -63,14 +63,14 @@ impl Upstream {
             last = match request(source).await {
                 Err(error) => error,
                 success => {
-                    lock(&self.health).remove(&name);
+                    self.health.lock().remove(&name);
                     return success;
                 }
             };
             if let None | Some(SourceError::Busy) = last.of_source() {
                 break;
             }
-            let mut all = lock(&self.health);
+            let mut all = self.health.lock();
             let health = all.entry(name).or_default();
             let pause = PASSED_OVER_FOR.delay_after(health.failures);
             *health = Health {

@@ -12,10 +12,11 @@ use std::{
     ffi::OsString,
     os::unix::ffi::{OsStrExt as _, OsStringExt as _},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -161,7 +162,7 @@ impl Mirrors {
 
         let git_dir = self.root.join(format!("{name}.git"));
         let turns = {
-            let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut turns = self.turns.lock();
             let one = || Arc::new(Semaphore::new(1));
             turns.entry(name).or_insert_with(|| Turns { fetching: one(), merging: one() }).clone()
         };

@@ -1,13 +1,10 @@
 //! The only place where a server seals and opens secrets. The model decides who may read which
 //! secret.
 
-use std::{
-    collections::BTreeSet,
-    fmt::Display,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeSet, fmt::Display, sync::Arc};
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 
 use swell_integrations::vault::{Vault, VaultError};
 use swell_raft::Node;
@@ -125,7 +122,7 @@ impl Secrets {
     }
 
     fn recorded(&self) -> MutexGuard<'_, BTreeSet<Digest>> {
-        self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recorded.lock()
     }
 
     fn vault(&self) -> Result<&Arc<Vault>, VaultError> {

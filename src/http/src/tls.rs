@@ -3,11 +3,12 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use axum::BoxError;
+use parking_lot::Mutex;
 use rustls::{
     ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
@@ -95,7 +96,7 @@ impl GivenCertificate {
     }
 
     fn config(&self) -> Arc<ServerConfig> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let (read_at, config) = &mut *last;
         if read_at.elapsed() >= READ_EVERY {
             *read_at = Instant::now();

@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -13,6 +13,7 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared},
 };
+use parking_lot::Mutex;
 use reqwest::{Certificate, Client, Method, StatusCode, Url};
 use serde::Deserialize;
 use serde_json::Value;
@@ -153,7 +154,7 @@ impl Vault {
     /// Reads a value. While Vault is unreachable, returns the last value that was read, so that a
     /// rollback need not wait for Vault.
     pub fn read(self: &Arc<Self>, reference: &VaultReference) -> Read {
-        let mut reads = self.reads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reads = self.reads.lock();
         let last = match reads.get(reference) {
             Some((began, read)) if began.elapsed() < SHARED_FOR || read.peek().is_none() => {
                 return read.clone();

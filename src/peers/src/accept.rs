@@ -7,7 +7,7 @@ use std::{
     convert::Infallible,
     io,
     net::{IpAddr, Ipv6Addr},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use hyper::{
     Request, Response, StatusCode, body::Incoming, server::conn::http2, service::service_fn,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::RwLock;
 use swell_system::sockets;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -102,7 +103,7 @@ impl Acceptor {
     }
 
     fn handlers<T>(&self, read: impl FnOnce(&Handlers) -> T) -> T {
-        read(&self.handlers.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.handlers.read())
     }
 
     /// Completes the handshake and identifies the connecting server. A client that passes the

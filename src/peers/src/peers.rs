@@ -1,13 +1,11 @@
 //! The handle with which a server calls other servers and answers their calls.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, RwLockWriteGuard},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt as _;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Request, StatusCode};
+use parking_lot::{Mutex, RwLockWriteGuard};
 use serde::{Serialize, de::DeserializeOwned};
 use swell_system::error_chain::chain;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch};
@@ -72,10 +70,7 @@ impl Peers {
 
     /// Replaces the members and their addresses. Only consensus calls this.
     pub fn set_addresses(&self, addresses: BTreeMap<u64, String>) {
-        self.connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|(server, _), _| addresses.contains_key(server));
+        self.connections.lock().retain(|(server, _), _| addresses.contains_key(server));
         self.addresses.send_if_modified(|known| std::mem::replace(known, addresses) != *known);
     }
 
@@ -83,7 +78,7 @@ impl Peers {
     /// address. Committing the new address may need the vote of the server that moved.
     pub fn redirect(&self, server: u64, address: String) {
         let members = self.addresses.borrow().clone();
-        let mut redirects = self.redirects.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut redirects = self.redirects.lock();
         redirects.insert(server, address);
         redirects
             .retain(|server, address| members.get(server).is_some_and(|agreed| agreed != address));
@@ -192,7 +187,7 @@ impl Peers {
     }
 
     fn handlers(&self) -> RwLockWriteGuard<'_, Handlers> {
-        self.acceptor.handlers.write().unwrap_or_else(PoisonError::into_inner)
+        self.acceptor.handlers.write()
     }
 
     fn register<Q, A, F>(
@@ -223,13 +218,7 @@ impl Peers {
             server,
             cause: "that server is not a member of the cluster".to_owned(),
         })?;
-        let address = self
-            .redirects
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&server)
-            .cloned()
-            .unwrap_or(address);
+        let address = self.redirects.lock().get(&server).cloned().unwrap_or(address);
 
         Ok(Destination {
             server,
@@ -242,7 +231,7 @@ impl Peers {
     fn connection(&self, server: u64, channel: Channel) -> Result<Connection, PeerError> {
         let protocol = if channel == Channel::Consensus { wire::CONSENSUS } else { wire::HTTP2 };
         let destination = self.destination(server, protocol)?;
-        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
         if let Some(open) =
             connections.get(&(server, channel)).filter(|open| open.is_usable(&destination.address))
         {

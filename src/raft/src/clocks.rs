@@ -3,11 +3,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use swell_peers::{Channel, Method};
 use swell_records::cluster::clock::{MonotonicTime, majority_time};
 use swell_system::clock::unix_ms;
@@ -65,7 +66,7 @@ impl Clocks {
     }
 
     fn readings(&self) -> MutexGuard<'_, Readings> {
-        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readings.lock()
     }
 
     async fn keep_reading(self: Arc<Self>, consensus: Arc<Consensus>) {

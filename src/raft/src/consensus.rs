@@ -4,11 +4,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use swell_peers::{Method, Peers};
 use swell_wire::interfaces::ProposeError;
@@ -151,7 +152,7 @@ impl Consensus {
 
     /// Records contact, `ago` in the past, with a leader that has a majority.
     pub fn record_leader_contact(&self, ago: Duration) {
-        let mut last_contact = self.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_contact = self.last_contact.lock();
         *last_contact =
             Instant::now().checked_sub(ago).map_or(*last_contact, |at| at.max(*last_contact));
         if ago < self.options.silence_max() && self.stop_signal.stopped().is_none() {
@@ -161,7 +162,7 @@ impl Consensus {
 
     /// Time since the last contact with a leader that has a majority.
     pub fn silence(&self) -> Duration {
-        self.last_contact.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
+        self.last_contact.lock().elapsed()
     }
 
     /// Brings `in_touch` up to date.

@@ -7,13 +7,14 @@
 use std::{
     io,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use crate::{
@@ -85,25 +86,23 @@ impl Elections {
                 } else {
                     options.election_timeout_min
                 });
-                *self.campaigned.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some(Instant::now());
+                *self.campaigned.lock() = Some(Instant::now());
                 raft.trigger().elect(true).await.ok();
             }
         }
     }
 
     fn is_due(&self) -> bool {
-        self.may_campaign.load(Ordering::Relaxed)
-            && *self.next_campaign.lock().unwrap_or_else(PoisonError::into_inner) <= Instant::now()
+        self.may_campaign.load(Ordering::Relaxed) && *self.next_campaign.lock() <= Instant::now()
     }
 
     fn is_campaigning(&self) -> bool {
-        let began = *self.campaigned.lock().unwrap_or_else(PoisonError::into_inner);
+        let began = *self.campaigned.lock();
         began.is_some_and(|began| began.elapsed() < self.consensus.options.heartbeat)
     }
 
     fn hold_back(&self, time: Duration) {
-        *self.next_campaign.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now() + time;
+        *self.next_campaign.lock() = Instant::now() + time;
     }
 
     /// Whether no leader is known, or the known leader is gone.

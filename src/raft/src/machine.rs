@@ -8,7 +8,7 @@ use std::{
     io,
     path::PathBuf,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
@@ -20,6 +20,7 @@ use openraft::{
     entry::RaftEntry,
     storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine},
 };
+use parking_lot::Mutex;
 use tokio::{sync::watch, task::spawn_blocking};
 
 use super::{
@@ -131,7 +132,7 @@ impl Machine {
         if up_to == EventSeq::default() {
             return Ok(());
         }
-        let mut forgetter = self.forgetter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut forgetter = self.forgetter.lock();
         let events = self.events.clone();
         let stop_signal = Arc::clone(&self.stop_signal);
         let before = forgetter.take();
@@ -149,7 +150,7 @@ impl Machine {
 
     /// Takes the thread that is still removing events, so that the caller can wait for it.
     pub fn take_forgetter(&self) -> Option<JoinHandle<()>> {
-        self.forgetter.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.forgetter.lock().take()
     }
 
     /// Whether `node` is the only voter, as far as state knows.
@@ -271,7 +272,7 @@ impl Machine {
     /// manifest, and the snapshot's database is opened once.
     fn newest(&self) -> io::Result<Option<Snapshot>> {
         let Some(dir) = self.snapshots.newest()? else { return Ok(None) };
-        let mut described = self.described.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut described = self.described.lock();
         if described.as_ref().is_none_or(|described| described.snapshot != dir) {
             *described = Some(describe(dir)?);
         }

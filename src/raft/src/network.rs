@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeSet,
     io,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -26,6 +26,7 @@ use openraft::{
         VoteResponse,
     },
 };
+use parking_lot::Mutex;
 use swell_peers::Peers;
 use swell_storage::checkpoint::SnapshotDir;
 use tokio::{
@@ -124,7 +125,7 @@ impl Link {
     /// Logs the first failure and the first success after it, and converts an error to openraft's
     /// type.
     fn noted<T>(&self, result: io::Result<T>) -> Result<T, Unreachable<Types>> {
-        let mut failing = self.network.failing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failing = self.network.failing.lock();
         match &result {
             Ok(_) if failing.remove(&self.to) => {
                 tracing::info!(server = self.to, "server answers again")

@@ -3,13 +3,14 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     thread::JoinHandle,
     time::Duration,
 };
 
 use futures::future::BoxFuture;
 use openraft::{BasicNode, Config, SnapshotPolicy};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
@@ -203,7 +204,7 @@ impl Node {
         let shared = &self.shared;
         // This comes first, since openraft reports its own shutdown as a failure.
         let before = shared.consensus.stop_signal.shut_down();
-        let log = shared.log.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let log = shared.log.lock().take();
         let stopped =
             tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.consensus.raft.shutdown()).await;
 
@@ -222,7 +223,7 @@ impl Node {
         let state = shared.machine.state.current();
         let events = shared.machine.events.clone();
         let forgetter = shared.machine.take_forgetter();
-        let verifier = shared.verifier.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let verifier = shared.verifier.lock().take();
         let close = move || {
             drop(log);
             if [verifier, forgetter].into_iter().flatten().any(|thread| thread.join().is_err()) {
@@ -392,7 +393,7 @@ impl Node {
     /// Returns the gate with which a test pauses the log's writer.
     #[cfg(test)]
     pub(super) fn writer_gate(&self) -> swell_storage::log::gate::WriterGate {
-        let log = self.shared.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = self.shared.log.lock();
         log.as_ref().map(RaftLog::writer_gate).unwrap_or_default()
     }
 

@@ -3,11 +3,9 @@
 //! Every server computes the same answers. The proposing server therefore takes the answers from
 //! its own state machine, no matter which server leads or which message was lost.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 use crate::types::{Answers, LogId, Ticket};
@@ -87,7 +85,7 @@ impl Progress {
     }
 
     fn expected(&self) -> MutexGuard<'_, BTreeMap<Ticket, Expected>> {
-        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.expected.lock()
     }
 }
 

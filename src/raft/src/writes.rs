@@ -7,12 +7,13 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use openraft::{alias::WriteResponderOf, errors::ClientWriteError};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use swell_peers::{Channel, Method};
 use swell_records::{
@@ -175,7 +176,7 @@ impl Writer {
     }
 
     fn taken(&self) -> MutexGuard<'_, TakenTickets> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 }
 

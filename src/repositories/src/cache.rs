@@ -3,12 +3,13 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64},
     },
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{RwLock, Semaphore, SemaphorePermit};
 
 /// How long a request waits for the `changing` lock before it is refused as busy.
@@ -89,6 +90,6 @@ impl Cache {
     }
 
     fn refs(&self) -> MutexGuard<'_, Refs> {
-        self.refs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refs.lock()
     }
 }

@@ -14,13 +14,14 @@ use std::{
     fmt::Display,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
 use hyper::{Method, Request, Response, StatusCode, body::Body, header::CONTENT_LENGTH};
+use parking_lot::Mutex;
 
 use crate::{
     GitBody, PushSink, RepositoryState, SinkError,
@@ -125,7 +126,7 @@ impl HostedRepositories {
     }
 
     pub(super) fn cache(&self, name: &RepositoryName) -> Cache {
-        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = self.caches.lock();
         caches.entry(name.clone()).or_insert_with(Cache::new).clone()
     }
 

@@ -2,7 +2,9 @@
 //! principal can starve the others. Each request needs a slot, called a place. A request never
 //! waits for one, because a waiting request would occupy one of the server's own slots.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use swell_values::principal::{Principal, Role};
 
@@ -56,7 +58,7 @@ impl Places {
     }
 
     fn taken(&self) -> MutexGuard<'_, Vec<Holder>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,11 +1,9 @@
 //! Opens, runs and discards the attempts of a runner. Only one task works on an attempt at a time.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 use tokio::{sync::watch, task::spawn_blocking};
 
 use super::{
@@ -167,8 +165,10 @@ impl Attempts {
         Arc::new(lock.lock_owned().await)
     }
 
-    fn holds(&self) -> std::sync::MutexGuard<'_, HashMap<AttemptKey, Arc<tokio::sync::Mutex<()>>>> {
-        self.context.holds.lock().unwrap_or_else(PoisonError::into_inner)
+    fn holds(
+        &self,
+    ) -> parking_lot::MutexGuard<'_, HashMap<AttemptKey, Arc<tokio::sync::Mutex<()>>>> {
+        self.context.holds.lock()
     }
 }
 

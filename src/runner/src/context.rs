@@ -1,12 +1,8 @@
 //! The state that all attempts of a runner share, and the removal of an attempt.
 
-use std::{
-    collections::HashMap,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, path::PathBuf, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{sync::OwnedMutexGuard, task::spawn_blocking};
 
 use super::{

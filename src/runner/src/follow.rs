@@ -4,11 +4,12 @@
 use std::{
     collections::HashMap,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
 use futures::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
@@ -69,7 +70,7 @@ impl FollowedLogs {
     }
 
     fn followed(&self) -> MutexGuard<'_, HashMap<PathBuf, Weak<LogWatch>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,13 +1,9 @@
 //! Computes a fingerprint of the runner's own system. A build with `image = "host"` depends on that
 //! system as well as on its commit. Blocking.
 
-use std::{
-    fs,
-    path::Path,
-    sync::{Mutex, PoisonError},
-    time::SystemTime,
-};
+use std::{fs, path::Path, time::SystemTime};
 
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 /// The package databases, which package managers update whenever they change `/usr`.
@@ -43,7 +39,7 @@ pub(super) fn fingerprint() -> String {
     };
     let stamps: Vec<_> =
         PACKAGE_LISTS.iter().chain(&FOLDERS).chain(&["/etc/os-release"]).map(stamp).collect();
-    let mut cached = CACHED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cached = CACHED.lock();
 
     match &*cached {
         Some((known, answer)) if *known == stamps => answer.clone(),

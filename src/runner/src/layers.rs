@@ -12,9 +12,11 @@ use std::{
     fs::{self, File},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::SystemTime,
 };
+
+use parking_lot::Mutex;
 
 use super::folder::{FolderError, make_dir, remove_dir};
 use swell_artifacts::image::LayerPlan;
@@ -91,7 +93,7 @@ impl Layers {
     /// Pins these layers while the directory `attempt` exists, whether or not they are unpacked
     /// yet. The attempt's earlier pins stay.
     pub fn pin(&self, attempt: &Path, ids: &[Digest]) -> Result<(), LayerError> {
-        let _pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
+        let _pins = self.pins.lock();
         let path = attempt.join("layers");
         let earlier = match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
@@ -231,7 +233,7 @@ impl Layers {
     }
 
     fn remove_unless_pinned(&self, id: &Digest) -> io::Result<bool> {
-        let pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
+        let pins = self.pins.lock();
         for attempt in fs::read_dir(&self.attempts)? {
             match fs::read_to_string(attempt?.path().join("layers")) {
                 Ok(pinned) if pinned.contains(&id.hex()) => return Ok(false),

@@ -4,10 +4,11 @@
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
 use rustls::{
     ClientConfig, SignatureScheme,
@@ -207,7 +208,7 @@ impl Identity {
     /// lock the machine out. Blocking.
     pub fn renewed(&self, credentials: Credentials) -> Result<(), IdentityError> {
         let current = Arc::new(self.0.key.parse(Saved::now(credentials))?);
-        let _saving = self.0.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _saving = self.0.saving.lock();
         self.0.current.store(Arc::clone(&current));
         self.0.key.save(&current.saved)
     }

@@ -1,15 +1,13 @@
 //! The seal key, which encrypts the secrets in the replicated state. Every server has the key, but
 //! it is not part of that state. A target has a key of the same kind for the secrets on its disk.
 
-use std::{
-    path::Path,
-    sync::{Mutex, PoisonError},
-};
+use std::path::Path;
 
 use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},
     hmac,
 };
+use parking_lot::Mutex;
 use swell_values::digest::Digest;
 use zeroize::Zeroizing;
 
@@ -52,7 +50,7 @@ impl SealKey {
     /// missing or damaged. Blocking.
     pub fn of_host(data: &Path) -> Result<Self, IdentityError> {
         static MAKING: Mutex<()> = Mutex::new(());
-        let _one_at_a_time = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = MAKING.lock();
         if let Some(key) =
             identity_files::read(data, HOST_FILE)?.and_then(|text| Self::from_hex(&text).ok())
         {

@@ -6,10 +6,11 @@ use std::{
     convert::Infallible,
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -179,7 +180,7 @@ impl Shared {
     }
 
     fn order(&self) -> MutexGuard<'_, Vec<String>> {
-        let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut order = self.order.lock();
         addresses::update(&mut order, &self.configured, &self.learned.borrow());
         order
     }

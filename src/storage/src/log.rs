@@ -15,13 +15,9 @@
 //! A truncated file cannot show by itself that acknowledged entries are missing. The node detects
 //! that by comparing the end of the log with state.
 
-use std::{
-    ops::Range,
-    path::Path,
-    sync::{Arc, Mutex},
-    thread,
-};
+use std::{ops::Range, path::Path, sync::Arc, thread};
 
+use parking_lot::Mutex;
 use rocksdb::{DB, DBRecoveryMode, ReadOptions};
 use tokio::sync::{mpsc, oneshot};
 

@@ -13,12 +13,13 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{
     ColumnFamily, DB, DBCompactionStyle, DBRecoveryMode, Snapshot, WriteBatch, WriteOptions,
     checkpoint::Checkpoint,
@@ -173,7 +174,7 @@ impl StateDb {
     }
 
     pub(super) fn recent_writes(&self) -> MutexGuard<'_, RecentWrites> {
-        self.recent_writes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent_writes.lock()
     }
 
     /// Marks this generation as replaced, so that its directory is removed after the last read.

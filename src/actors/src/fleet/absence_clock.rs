@@ -1,12 +1,9 @@
 //! Tracks how long each target's agent has been disconnected, by this leader's [`awake_clock`]. A
 //! new leader gives every target the full grace period.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use roaring::RoaringBitmap;
 
 use crate::supervision::awake_clock;
@@ -49,7 +46,7 @@ impl AbsenceClock {
     }
 
     fn absences(&self) -> MutexGuard<'_, Absences> {
-        self.absences.lock().unwrap_or_else(PoisonError::into_inner)
+        self.absences.lock()
     }
 }
 

@@ -8,11 +8,12 @@ mod measured;
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::{SinkExt as _, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::{
     sync::watch,
     time::{Instant, interval, sleep_until, timeout, timeout_at},
@@ -343,7 +344,7 @@ impl Shared {
         &self,
         change: impl FnOnce(Option<Routes>) -> Result<Option<(Routes, bool)>, TablesError>,
     ) -> Result<(), TablesError> {
-        let mut routes = self.routes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.routes.write();
         let Some((newest, are_changed)) = change(routes.take())? else { return Ok(()) };
         let state_version = newest.state_version();
         *routes = Some(newest);
@@ -358,11 +359,11 @@ impl Shared {
     }
 
     fn gateways(&self) -> MutexGuard<'_, AppliedRoutes> {
-        self.gateways.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gateways.lock()
     }
 
     fn measured(&self) -> MutexGuard<'_, Measured> {
-        self.measured.lock().unwrap_or_else(PoisonError::into_inner)
+        self.measured.lock()
     }
 
     fn publish_applied_routes(&self) {
@@ -566,7 +567,7 @@ impl Session {
     async fn compare(&self, mut gateway: GatewayRoutes) -> Option<(GatewayRoutes, Step, Duration)> {
         let shared = Arc::clone(&self.shared);
         let compare = move || {
-            let routes = shared.routes.read().unwrap_or_else(PoisonError::into_inner);
+            let routes = shared.routes.read();
             let began = Instant::now();
             let step = routes.as_ref().map_or(Step::Wait, |routes| gateway.next(routes));
             (gateway, step, began.elapsed())

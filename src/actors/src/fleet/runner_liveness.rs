@@ -4,10 +4,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::supervision::awake_clock;
@@ -169,7 +169,7 @@ impl RunnerLiveness {
     }
 
     fn heartbeats(&self) -> MutexGuard<'_, BTreeMap<RunnerName, ByServer>> {
-        self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heartbeats.lock()
     }
 }
 

@@ -13,11 +13,12 @@ mod remote_logs;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use futures::{SinkExt as _, StreamExt as _, stream::BoxStream};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout, timeout_at},
@@ -129,7 +130,7 @@ impl RunnerSessions {
     }
 
     fn connected(&self) -> MutexGuard<'_, BTreeMap<RunnerName, Connected>> {
-        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connected.lock()
     }
 
     /// Wakes the sessions whose assignments may have changed, until the node stops.

@@ -1,10 +1,9 @@
 //! Adds up the reports of this server's sessions until they are written. Its size grows with the
 //! number of services, and not with the number of machines.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::intervals::Intervals;
 use swell_values::{
@@ -109,7 +108,7 @@ impl Inbox {
     }
 
     fn collected(&self) -> MutexGuard<'_, Collected> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -9,12 +9,10 @@ use std::{
     fs, io,
     ops::Range,
     path::{Path, PathBuf},
-    sync::{
-        PoisonError, RwLock,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
 
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use super::segment::{self, Key, Reader, Writer};
@@ -108,7 +106,7 @@ impl Store {
     }
 
     pub fn listing(&self) -> Listing {
-        self.segments.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.segments.read().clone()
     }
 
     pub fn path(&self, name: &SegmentName) -> PathBuf {
@@ -182,7 +180,7 @@ impl Store {
     ) -> io::Result<BTreeMap<Key, DeploymentHistory>> {
         let mut sums: BTreeMap<Key, DeploymentHistory> = BTreeMap::new();
         let mut damaged = Vec::new();
-        let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.read();
         let overlaps = |name: &&SegmentName| name.newest >= slots.start && name.oldest < slots.end;
         for name in segments.keys().filter(overlaps) {
             match read_segment(&self.path(name), keys, slots, &mut sums) {
@@ -235,7 +233,7 @@ impl Store {
 
     /// Changes the listing, and then deletes the segments that are not [`retained`].
     fn change(&self, oldest: u64, change: impl FnOnce(&mut Listing)) {
-        let mut segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = self.segments.write();
         change(&mut segments);
         let kept = retained(&segments, oldest);
         for name in segments.keys().filter(|name| !kept.contains_key(name)) {

@@ -2,10 +2,11 @@
 //! leads.
 
 use std::{
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, atomic::AtomicU64},
+    sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use roaring::RoaringBitmap;
 use tokio::sync::{Semaphore, watch};
 
@@ -141,7 +142,7 @@ impl LeaderContext {
 
     /// The current projections. Do not hold the guard across an await.
     pub fn projections(&self) -> RwLockReadGuard<'_, LeaderProjections> {
-        self.projections.read().unwrap_or_else(PoisonError::into_inner)
+        self.projections.read()
     }
 
     /// Returns the connected and the lost targets, and a view of state that is at least as new. The
@@ -160,7 +161,7 @@ impl LeaderContext {
 
     /// The projections, for the one task that keeps them up to date.
     pub fn projections_mut(&self) -> RwLockWriteGuard<'_, LeaderProjections> {
-        self.projections.write().unwrap_or_else(PoisonError::into_inner)
+        self.projections.write()
     }
 
     /// Records that the projections include everything up to the log index `index`.

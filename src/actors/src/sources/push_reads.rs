@@ -3,13 +3,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -179,7 +180,7 @@ impl<T: Send + Sync + 'static> SharedReads<T> {
     }
 
     fn reads(&self) -> MutexGuard<'_, VecDeque<(PushedRange, Read<T>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,10 +5,11 @@ use std::{
     collections::BTreeMap,
     hash::{BuildHasher as _, RandomState},
     pin::pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, Semaphore, SemaphorePermit};
 
 use swell_git::{CommitFiles, GitError, Mirrors, RemoteRefs};
@@ -143,7 +144,7 @@ impl Remotes {
         );
 
         let listing = {
-            let mut listings = self.listings.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut listings = self.listings.lock();
             listings.retain(|_, listing| listing.begun_at.elapsed() < SHARED_FOR);
             let recent = listings.remove(&key).filter(|listing| {
                 listing.applied >= trigger.requested && Some(listing.begun_at) > after

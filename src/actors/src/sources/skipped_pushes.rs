@@ -1,11 +1,9 @@
 //! Batches the pipelines that skip the same push into few commands. In a repository with thousands
 //! of pipelines, nearly all of them skip each push at the same time.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
 use swell_records::{
@@ -103,7 +101,7 @@ impl SkippedPushes {
     }
 
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<MovedTo, BTreeMap<PipelineName, Waiting>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 
@@ -122,7 +120,7 @@ mod tests {
         let propose = |action| async move {
             let PipelineAction::SkipPush { pipelines, .. } = action else { panic!("{action:?}") };
             tokio::task::yield_now().await;
-            let mut commands = commands.lock().unwrap();
+            let mut commands = commands.lock();
             commands.push(pipelines.len());
             // Fail one of the commands, as a busy cluster would.
             if commands.len() == 2 { Err(ProposeError::Busy) } else { Ok(()) }
@@ -133,7 +131,7 @@ mod tests {
             pushes.skip(name(&format!("p{number}")), moved_to, SkipReason::NoMatchingPath, propose)
         });
         let answers = futures::future::join_all(skips).await;
-        let commands = commands.lock().unwrap().clone();
+        let commands = commands.lock().clone();
         assert_eq!(commands.iter().sum::<usize>(), 2000, "each is named once");
         assert!(
             commands.len() <= 2000 / SKIPPED_AT_ONCE_MAX + 1

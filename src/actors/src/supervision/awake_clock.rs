@@ -2,10 +2,9 @@
 //! is suspended or starved, it can neither receive messages nor watch anything. That time must not
 //! count as a machine's silence, nor toward a rollout's bake.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Maximum time that is counted between two readings. Every server reads the clock once a second
 /// (`gateway_sessions`).
@@ -30,7 +29,7 @@ impl Clock {
 
 /// How long this process has run, since an arbitrary moment.
 pub(crate) fn now() -> Duration {
-    CLOCK.lock().unwrap_or_else(PoisonError::into_inner).read(Instant::now())
+    CLOCK.lock().read(Instant::now())
 }
 
 #[cfg(test)]

@@ -4,11 +4,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use swell_values::subject::Subject;
 
@@ -35,7 +34,7 @@ struct FailedRuns {
 
 impl TaskFailures {
     fn lock(&self) -> MutexGuard<'_, FailedTasks> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 
     /// Counts a run that failed.

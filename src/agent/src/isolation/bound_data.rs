@@ -8,10 +8,10 @@ use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::UNIX_EPOCH,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::data_dirs::{self, Owner};
@@ -183,7 +183,7 @@ impl BoundData {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<DeploymentId, Uses>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

@@ -4,10 +4,9 @@
 //! Processes of one user can read each other's secrets. A fixed port stays reserved while its
 //! instance is down, because the other environment would get that instance's clients.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     config::refusal::Refusal,
@@ -66,7 +65,7 @@ impl Exclusive {
     }
 
     fn lock(&self) -> MutexGuard<'_, Reservations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,10 +5,11 @@ use std::{
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{
     net::{TcpStream, lookup_host},
     sync::watch,
@@ -171,7 +172,7 @@ impl Networks {
         let reconciler = Arc::clone(&self.reconciler);
         let book = self.book.clone();
         let done = tokio::task::spawn_blocking(move || {
-            let mut reconciler = reconciler.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reconciler = reconciler.lock();
             let newest = Arc::clone(&book.borrow());
             work(&mut reconciler, &newest)
         });

@@ -1,16 +1,12 @@
 //! The output and the input of the attempts that run here, for the people who watch them.
 
 use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    collections::BTreeMap, fs::File, io::Write as _, os::unix::fs::OpenOptionsExt as _,
+    path::PathBuf, sync::Arc, time::Duration,
 };
 
 use nix::fcntl::OFlag;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::watch, time::timeout};
 
 use crate::state::attempt_key::AttemptKey;
@@ -109,5 +105,5 @@ impl Consoles {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

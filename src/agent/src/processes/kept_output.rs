@@ -6,10 +6,10 @@ use std::{
     fs, io,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use swell_sandbox::spool::{ROTATED_FILE, SPOOL_FILE, SpoolReader};
@@ -178,7 +178,7 @@ impl KeptOutput {
     }
 
     fn deletions(&self) -> MutexGuard<'_, Vec<Deletion>> {
-        self.deletions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deletions.lock()
     }
 }
 

@@ -1,10 +1,9 @@
 //! Tracks the ports of all instances on this target, so that two deployments never choose the same
 //! one. Memory is bounded to one set for each deployment.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::state::journal::Journal;
 use swell_values::ids::DeploymentId;
@@ -51,7 +50,7 @@ impl PortsInUse {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<DeploymentId, BTreeSet<u16>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

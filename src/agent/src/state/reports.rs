@@ -6,11 +6,9 @@
 //! the next session under the same number, without its outdated reports. It never gains newer
 //! reports, because the previous server may still deliver the original message.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use swell_records::fleet::observation::{Progress, Report, ReportsHash};
@@ -252,7 +250,7 @@ impl Reports {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

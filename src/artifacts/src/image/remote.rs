@@ -3,16 +3,13 @@
 //! oci-client's own client is not used, because it follows a redirect or a token realm to any
 //! address, and reads documents of any size.
 
-use std::{
-    net::SocketAddr,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{net::SocketAddr, time::Duration};
 
 use oci_client::manifest::{
     IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE,
     OCI_IMAGE_MEDIA_TYPE,
 };
+use parking_lot::Mutex;
 use reqwest::{
     Certificate, Client, RequestBuilder, Response, StatusCode, Url,
     header::{ACCEPT, HeaderName, LOCATION, WWW_AUTHENTICATE},
@@ -97,7 +94,7 @@ impl Remote {
         if response.status() == StatusCode::UNAUTHORIZED {
             let challenge = header(&response, &WWW_AUTHENTICATE);
             let credential = self.sign_in(&challenge).await?;
-            *self.credential.lock().unwrap_or_else(PoisonError::into_inner) = credential;
+            *self.credential.lock() = credential;
             response = self.send(url).await?;
         }
 
@@ -116,7 +113,7 @@ impl Remote {
         let is_registry = url.origin() == self.base.origin();
         let request = self.client_for(&url).await?.get(url);
         let request = request.header(ACCEPT, format!("{}, */*", ACCEPTED.join(", ")));
-        let credential = self.credential.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let credential = self.credential.lock().clone();
         let request = match credential {
             Credential::Login if is_registry => self.with_login(request),
             Credential::Token(token) if is_registry => request.bearer_auth(token),

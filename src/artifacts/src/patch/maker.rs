@@ -8,11 +8,12 @@ use std::{
     fs::File,
     io::{self, Read, Seek as _},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use futures::{StreamExt as _, TryFutureExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Semaphore, oneshot, watch},
     time::timeout,
@@ -103,7 +104,7 @@ impl Patches {
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<Pair, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 
     fn find_or_start(

@@ -1,13 +1,7 @@
 //! Requests to an S3 bucket, by key. Large objects use multipart uploads, and a failed upload
 //! resumes after the parts that were confirmed. Leases are handled by the caller.
 
-use std::{
-    collections::HashMap,
-    io,
-    ops::Range,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, io, ops::Range, time::Duration};
 
 use aws_sdk_s3::{
     Client,
@@ -16,6 +10,7 @@ use aws_sdk_s3::{
     types::{CompletedMultipartUpload, CompletedPart},
 };
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use super::{
@@ -89,7 +84,7 @@ impl Bucket {
     }
 
     fn unfinished(&self) -> MutexGuard<'_, HashMap<String, Multipart>> {
-        self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unfinished.lock()
     }
 
     fn failed<E: std::error::Error + 'static>(&self, error: SdkError<E>) -> StoreError {

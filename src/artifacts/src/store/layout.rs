@@ -11,14 +11,12 @@ use std::{
     io::{self, Write as _},
     os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant, SystemTime},
 };
 
 use nix::errno::Errno;
+use parking_lot::{Mutex, MutexGuard};
 use swell_system::disk_space;
 
 use super::{EmbeddedOptions, Level, Result, Scrubbed, StoreError, Stored, Usage, count::Count};
@@ -189,8 +187,7 @@ impl Layout {
     }
 
     fn count(&self) -> MutexGuard<'_, Count> {
-        // The counts are always consistent, so a poisoned lock is safe to use.
-        self.count.lock().unwrap_or_else(PoisonError::into_inner)
+        self.count.lock()
     }
 
     fn shard(&self, first: u8) -> PathBuf {

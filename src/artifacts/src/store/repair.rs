@@ -9,13 +9,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 
 use super::{
     ContentStore as _, Result, StoreError, Stored,
@@ -62,7 +63,7 @@ impl Repair {
 
     /// Schedules a check of an object's replicas.
     pub fn note(&self, stored: Stored) {
-        let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = self.noted.lock();
         if noted.len() < PAGE {
             noted.insert(stored.digest, stored.size);
         }
@@ -79,8 +80,7 @@ impl Repair {
     async fn repair_noted(&self) -> Infallible {
         loop {
             tokio::time::sleep(TICK).await;
-            let noted =
-                std::mem::take(&mut *self.noted.lock().unwrap_or_else(PoisonError::into_inner));
+            let noted = std::mem::take(&mut *self.noted.lock());
             if !noted.is_empty() {
                 let was_full = noted.len() == PAGE;
                 let (_, left) = self

@@ -3,9 +3,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use swell_values::digest::Digest;
@@ -18,7 +19,7 @@ impl Turns {
     /// Waits for the lock on `digest`. The lock is held until the result is dropped.
     pub async fn take(&self, digest: Digest) -> Option<OwnedSemaphorePermit> {
         let turn = {
-            let mut turns = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut turns = self.0.lock();
             turns.retain(|_, turn| turn.strong_count() > 0);
             let turn = turns
                 .get(&digest)

@@ -6,8 +6,11 @@ use std::{
     io::{ErrorKind, Read as _, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
+
+use parking_lot::Mutex;
+
 use swell_system::disk_space;
 
 use bytes::Bytes;
@@ -52,7 +55,7 @@ pub(super) struct Claim(Arc<Sending>, UploadId);
 
 impl Sending {
     pub(super) fn claim(self: &Arc<Self>, upload: &UploadId) -> Result<Claim> {
-        let mut sending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sending = self.0.lock();
         if !sending.insert(upload.clone()) {
             return Err(StoreError::Busy(upload.clone()));
         }
@@ -62,7 +65,7 @@ impl Sending {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.1);
+        self.0.0.lock().remove(&self.1);
     }
 }
 

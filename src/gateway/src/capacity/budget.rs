@@ -5,13 +5,15 @@ use std::{
     cmp::Reverse,
     collections::HashMap,
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
+use parking_lot::Mutex;
+
 use super::ledger::{Ledger, Owner, Share};
-use crate::{clock::now_ms, telemetry::measure::lock};
+use crate::clock::now_ms;
 
 /// Minimum time between two warnings about one budget.
 const WARN_EVERY_MS: u64 = 60_000;
@@ -74,12 +76,12 @@ impl Budget {
 
     /// The sum of all claims. It never exceeds the limit.
     pub fn used(&self) -> u64 {
-        lock(&self.claims).ledger.used()
+        self.claims.lock().ledger.used()
     }
 
     /// Opens a claim of size zero.
     pub fn claim(self: &Arc<Self>, owner: Owner, holder: Weak<dyn Evict>) -> Claim {
-        let mut claims = lock(&self.claims);
+        let mut claims = self.claims.lock();
         claims.last_id += 1;
         let id = claims.last_id;
         claims.insert(Entry { owner, share: Share { amount: 0, id: Reverse(id) }, holder });
@@ -116,7 +118,7 @@ pub struct Claim {
 impl Claim {
     /// Sets the size, and evicts claims until the budget holds. Returns whether this one remains.
     pub fn resize(&self, amount: u64) -> bool {
-        let mut claims = lock(&self.budget.claims);
+        let mut claims = self.budget.claims.lock();
         let Some(mut entry) = claims.remove(self.id) else { return false };
         entry.share.amount = amount;
         claims.insert(entry);
@@ -137,7 +139,7 @@ impl Claim {
     /// Like [`Self::resize`], for a holder that can do without. It leaves a quarter of the budget
     /// free, unless a heavy client is there to give way. Returns whether the claim has that size.
     pub fn grow_if_spare(&self, amount: u64) -> bool {
-        let claims = lock(&self.budget.claims);
+        let claims = self.budget.claims.lock();
         let Some(entry) = claims.by_id.get(&self.id) else { return false };
         let growth = amount.saturating_sub(entry.share.amount);
         let may_grow = growth == 0
@@ -150,7 +152,7 @@ impl Claim {
 
     /// Counts the claim against another owner.
     pub fn transfer(&self, owner: Owner) {
-        let mut claims = lock(&self.budget.claims);
+        let mut claims = self.budget.claims.lock();
         if let Some(entry) = claims.remove(self.id) {
             claims.insert(Entry { owner, ..entry });
         }
@@ -158,7 +160,7 @@ impl Claim {
 
     /// Ends the claim before it is dropped.
     pub fn release(&self) {
-        lock(&self.budget.claims).remove(self.id);
+        self.budget.claims.lock().remove(self.id);
     }
 }
 

@@ -5,10 +5,11 @@
 
 use std::{
     net::IpAddr,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,6 @@ use super::{
     budget::{Budget, Claim, Evict},
     ledger::{Client, Owner},
 };
-use crate::telemetry::measure::lock;
 use swell_values::service::ServiceKey;
 
 /// How long the budget may lag behind a slot.
@@ -46,13 +46,13 @@ impl Slot {
 
     /// The client and service of the latest request.
     pub fn owner(&self) -> Owner {
-        lock(&self.owner).clone()
+        self.owner.lock().clone()
     }
 
     /// Notes who uses the slot now.
     pub fn assign(&self, client: IpAddr, service: Option<&ServiceKey>) {
         let client = Client::from(client);
-        let mut owner = lock(&self.owner);
+        let mut owner = self.owner.lock();
         if owner.client != client || owner.service.as_ref() != service {
             *owner = Owner { client, service: service.cloned() };
             self.owner_changed.notify_one();

@@ -3,10 +3,11 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::{runtime::Handle, task::spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,6 @@ use super::{
     buffer_file::BufferFile,
     ledger::Owner,
 };
-use crate::telemetry::measure::lock;
 
 /// The most that one read returns.
 const READ_BYTES_MAX: u64 = 64 << 10;
@@ -175,7 +175,7 @@ impl Spool {
     }
 
     fn with_content<T>(&self, access: impl FnOnce(&mut Content) -> T) -> Result<T, NoRoom> {
-        let mut content = lock(&self.content);
+        let mut content = self.content.lock();
         if self.evicted.is_cancelled() { Err(NoRoom) } else { Ok(access(&mut content)) }
     }
 }
@@ -183,7 +183,7 @@ impl Spool {
 impl Evict for Spool {
     fn evict(&self) {
         self.evicted.cancel();
-        *lock(&self.content) = Content::default();
+        *self.content.lock() = Content::default();
         self.memory.release();
         self.disk.release();
     }

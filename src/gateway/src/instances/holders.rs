@@ -2,9 +2,7 @@
 //! for them. Each may hold a worker. The gateway does not know how many workers there are, so there
 //! is no limit until the instance runs out.
 
-use std::sync::Mutex;
-
-use crate::telemetry::measure::lock;
+use parking_lot::Mutex;
 
 /// How long a limit lasts.
 const LIMIT_LASTS_MS: u64 = 120_000;
@@ -29,17 +27,17 @@ struct State {
 impl Holders {
     /// Counts a response that keeps the instance waiting.
     pub fn join(&self) {
-        lock(&self.0).count += 1;
+        self.0.lock().count += 1;
     }
 
     /// Stops counting a response.
     pub fn leave(&self) {
-        lock(&self.0).count -= 1;
+        self.0.lock().count -= 1;
     }
 
     /// Stops counting a response if there are too many. The caller must then cut it off.
     pub fn leave_if_over_limit(&self, now_ms: u64) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let is_over = now_ms < state.limited_until_ms && state.count > state.limit;
         state.count -= usize::from(is_over);
         is_over
@@ -47,12 +45,12 @@ impl Holders {
 
     /// Notes that a request has waited long for the instance.
     pub fn note_waiter(&self) {
-        lock(&self.0).has_waiter = true;
+        self.0.lock().has_waiter = true;
     }
 
     /// Whether the caller should find out now if the instance has a free worker.
     pub fn claim_probe(&self, now_ms: u64) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let is_due = state.has_waiter && now_ms >= state.next_probe_ms;
         if is_due {
             state.has_waiter = false;
@@ -63,7 +61,7 @@ impl Holders {
 
     /// Allows only half of the current holders, because the instance has no free worker.
     pub fn halve(&self, now_ms: u64) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.limit = state.count / 2;
         state.limited_until_ms = now_ms + LIMIT_LASTS_MS;
     }

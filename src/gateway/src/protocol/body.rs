@@ -4,7 +4,7 @@
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
@@ -13,13 +13,13 @@ use std::{
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
 use tokio::time::Sleep;
 
 use super::stored_body::Replay;
 use crate::{
     capacity::spool::NoRoom,
     clock::{now_ms, now_us},
-    telemetry::measure::lock,
 };
 
 /// Any error of a body.
@@ -120,7 +120,7 @@ impl ClientBody {
 
     /// Whether no attempt has started reading the body.
     pub fn is_untouched(&self) -> bool {
-        lock(&self.untouched).is_some()
+        self.untouched.lock().is_some()
     }
 
     /// Whether the body was read to its end.
@@ -131,7 +131,7 @@ impl ClientBody {
     /// The start of the response timeout, on the clock of [`now_ms`]. This is the time of the last
     /// frame, or the current time while the client has yet to send the next frame.
     pub fn sent_ms(&self) -> u64 {
-        let waits_for_client = lock(&self.waiting).since_us.is_some();
+        let waits_for_client = self.waiting.lock().since_us.is_some();
         if waits_for_client && self.failure().is_none() {
             now_ms()
         } else {
@@ -141,12 +141,12 @@ impl ClientBody {
 
     /// How long the instance has had to wait for the client so far, in microseconds.
     pub fn waited_us(&self) -> u64 {
-        lock(&self.waiting).total_us(now_us())
+        self.waiting.lock().total_us(now_us())
     }
 
     /// Records that a frame has arrived.
     fn moved(&self) {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         let now_us = now_us();
         self.moved_ms.store(now_us / 1000, Relaxed);
         *waiting = Waiting { since_us: None, earlier_us: waiting.total_us(now_us) };
@@ -239,7 +239,7 @@ impl Streamed {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let body = match &mut self.body {
             Some(body) => body,
-            none => match lock(&self.source.untouched).take() {
+            none => match self.source.untouched.lock().take() {
                 Some(body) => none.insert(body),
                 // Another attempt took the body. Fail, so that this attempt's body does not look
                 // complete.
@@ -248,7 +248,7 @@ impl Streamed {
         };
 
         let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
-            lock(&self.source.waiting).since_us.get_or_insert_with(now_us);
+            self.source.waiting.lock().since_us.get_or_insert_with(now_us);
             ready!(self.idle.poll(cx));
             return Poll::Ready(Some(Err(self.source.fail(BodyError::Stalled))));
         };

@@ -5,13 +5,14 @@ use std::{
     collections::{BTreeSet, HashMap},
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
 };
 
 use arc_swap::ArcSwap;
 use hyper::HeaderMap;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::watch, time::timeout_at};
 
 use swell_analysis::Weight;
@@ -297,7 +298,7 @@ impl TableHandle {
     }
 
     fn source(&self) -> MutexGuard<'_, Source> {
-        self.0.source.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.source.lock()
     }
 
     /// Returns the current table.

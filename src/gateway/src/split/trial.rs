@@ -3,13 +3,14 @@
 
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Instant,
 };
 
 use hyper::HeaderMap;
+use parking_lot::Mutex;
 use swell_analysis::{
     Arm, Class, Ending, Familiarity, Fuse, Observation, Recorder, Route, Shares, Sources, User,
     Weight,
@@ -26,7 +27,7 @@ use tokio::sync::Notify;
 use super::visitor::{IdSource, Visitor};
 use crate::{
     instances::pools::Wanted,
-    telemetry::measure::{Meters, ReleaseMeter, lock},
+    telemetry::measure::{Meters, ReleaseMeter},
 };
 
 /// How much of the old release's recent traffic serves as the baseline of a bake.
@@ -175,7 +176,7 @@ impl LiveTrial {
             .as_ref()
             .filter(|bake| bake.first_round == first_round && self.shares == shares)?;
         if self.round != round {
-            lock(&bake.recorder).next_round();
+            bake.recorder.lock().next_round();
         }
         Some(Arc::clone(bake))
     }
@@ -224,7 +225,7 @@ impl LiveTrial {
         familiarity.is_main_client = self.main_clients.contains(seen.source);
 
         if let Some(bake) = &self.bake {
-            lock(&bake.recorder).observe(user, seen, &familiarity, now_ms);
+            bake.recorder.lock().observe(user, seen, &familiarity, now_ms);
         }
         if self.is_fuse_active {
             self.record_for_fuse(user, seen, &familiarity);
@@ -269,7 +270,7 @@ impl LiveTrial {
             ),
             is_fuse_blown: self.is_fuse_blown(),
             assets: TrialAssets { old: self.old_assets.read(), new: self.new_assets.read() },
-            report: bake.map(|bake| lock(&bake.recorder).report()).unwrap_or_default(),
+            report: bake.map(|bake| bake.recorder.lock().report()).unwrap_or_default(),
         }
     }
 }
@@ -290,7 +291,7 @@ impl SharedFuse {
         if !(self.is_failing.load(Relaxed) || is_new && failed) {
             return false;
         }
-        let mut fuse = lock(&self.fuse);
+        let mut fuse = self.fuse.lock();
         fuse.record(user, is_new, failed);
         if is_new {
             self.is_failing.store(failed, Relaxed);

@@ -3,11 +3,13 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, AtomicUsize},
     },
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use swell_analysis::{
     Class, Ending, Familiarity, Observation, Profile, Quota, Recent, Route, Source, Sources, Totals,
@@ -31,12 +33,6 @@ const SECONDS_KEPT: u64 = 600;
 /// Seconds since 1970-01-01T00:00:00Z by this machine's clock.
 pub fn unix_second() -> u64 {
     unix_ms() / 1000
-}
-
-/// Locks `mutex`, ignoring poisoning. The locks are held for only a few additions, so the counts
-/// stay valid after a panic.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// One attempt at an instance, as the metrics count it.
@@ -89,7 +85,7 @@ impl ReleaseMeter {
         attempt: Option<Attempt>,
         seen: &Observation<'_>,
     ) -> Familiarity {
-        let mut counted = lock(&self.0);
+        let mut counted = self.0.lock();
         counted.count_attempt(second, attempt);
         let familiarity = counted.profile.learn(seen, second);
         let class = familiarity.class_of(seen.ending);
@@ -101,42 +97,42 @@ impl ReleaseMeter {
 
     /// Counts an attempt only in the metrics, such as a retry or a tester's request.
     pub fn count_attempt(&self, attempt: Attempt) {
-        lock(&self.0).count_attempt(unix_second(), Some(attempt));
+        self.0.lock().count_attempt(unix_second(), Some(attempt));
     }
 
     /// Counts in the metrics a response whose body was cut off.
     pub fn count_broken(&self) {
-        lock(&self.0).total.broken += 1;
+        self.0.lock().total.broken += 1;
     }
 
     /// Updates the release's profile with an exchange that has already been counted.
     pub fn learn(&self, seen: &Observation<'_>) {
-        lock(&self.0).profile.learn(seen, unix_second());
+        self.0.lock().profile.learn(seen, unix_second());
     }
 
     /// See [`Profile::familiarity`].
     pub fn familiarity(&self, seen: &Observation<'_>) -> Familiarity {
-        lock(&self.0).profile.familiarity(seen)
+        self.0.lock().profile.familiarity(seen)
     }
 
     /// See [`Profile::note_wait`].
     pub fn note_wait(&self, shape: &Route, wait_us: u64) {
-        lock(&self.0).profile.note_wait(shape, wait_us, unix_second());
+        self.0.lock().profile.note_wait(shape, wait_us, unix_second());
     }
 
     /// See [`Profile::is_hung`].
     pub fn is_hung(&self, shape: &Route, wait_us: u64) -> bool {
-        lock(&self.0).profile.is_hung(shape, wait_us, unix_second())
+        self.0.lock().profile.is_hung(shape, wait_us, unix_second())
     }
 
     /// The numbers of served, unusual and failed exchanges since the gateway started.
     pub fn outcomes(&self) -> [u64; 3] {
-        lock(&self.0).outcomes
+        self.0.lock().outcomes
     }
 
     /// Adds the outcome of a request for an asset.
     pub fn count_assets(&self, counts: AssetCounts, source: Source) {
-        let mut counted = lock(&self.0);
+        let mut counted = self.0.lock();
         counted.total.assets.merge(counts);
 
         let is_bounded = counts.served == 0 && counted.profile.has_many_sources();
@@ -147,26 +143,26 @@ impl ReleaseMeter {
 
     /// The requests for assets that count for the judge, since the gateway started.
     pub fn judged_assets(&self) -> AssetCounts {
-        lock(&self.0).judged_assets
+        self.0.lock().judged_assets
     }
 
     /// See [`Profile::main_clients`].
     pub fn main_clients(&self) -> Sources {
-        lock(&self.0).profile.main_clients()
+        self.0.lock().profile.main_clients()
     }
 
     /// Counts since the gateway started.
     pub fn total(&self) -> Counts {
-        lock(&self.0).total.clone()
+        self.0.lock().total.clone()
     }
 
     /// Totals of users' requests within the last `window`, which covers at most five minutes.
     pub fn recent(&self, window: Millis) -> Totals {
-        lock(&self.0).recent.totals(unix_second(), window.0 / 1000)
+        self.0.lock().recent.totals(unix_second(), window.0 / 1000)
     }
 
     fn is_quiet_since(&self, second: u64) -> bool {
-        lock(&self.0).latest < second
+        self.0.lock().latest < second
     }
 }
 
@@ -193,7 +189,7 @@ impl Meters {
     /// A new meter inherits the profile of the service's most recently used release, since a
     /// release that is broken from its start could not learn what is normal.
     pub fn of(&self, service: &ServiceKey, release: &ReleaseId) -> Arc<ReleaseMeter> {
-        let mut releases = lock(&self.releases);
+        let mut releases = self.releases.lock();
         let key = (service.clone(), release.clone());
         if let Some(meter) = releases.get(&key) {
             return Arc::clone(meter);
@@ -201,8 +197,8 @@ impl Meters {
 
         let older = releases.range(..&key).rev().take_while(|((other, _), _)| other == service);
         let newer = releases.range(&key..).take_while(|((other, _), _)| other == service);
-        let latest = older.chain(newer).max_by_key(|(_, meter)| lock(&meter.0).latest);
-        let profile = latest.map(|(_, meter)| lock(&meter.0).profile.clone()).unwrap_or_default();
+        let latest = older.chain(newer).max_by_key(|(_, meter)| meter.0.lock().latest);
+        let profile = latest.map(|(_, meter)| meter.0.lock().profile.clone()).unwrap_or_default();
 
         let meter = Arc::new(ReleaseMeter(Mutex::new(Counted { profile, ..Counted::default() })));
         releases.insert(key, Arc::clone(&meter));
@@ -211,24 +207,25 @@ impl Meters {
 
     /// Counts a response with `status` that the gateway generated itself.
     pub fn refused(&self, status: u16) {
-        *lock(&self.refused).entry(status).or_default() += 1;
+        *self.refused.lock().entry(status).or_default() += 1;
     }
 
     /// Counts a user's request for which `service` had no instance.
     pub fn unserved(&self, service: &ServiceKey) {
-        let mut unserved = lock(&self.unserved);
+        let mut unserved = self.unserved.lock();
         let meter = unserved.entry(service.clone()).or_default();
         meter.count(unix_second(), None, &Observation::of(Ending::Unanswered, None));
     }
 
     /// Counts of the responses that the gateway generated itself, by HTTP status.
     pub fn refusals(&self) -> BTreeMap<u16, u64> {
-        lock(&self.refused).clone()
+        self.refused.lock().clone()
     }
 
     /// The meter of every release.
     pub fn all(&self) -> Vec<(ServiceKey, ReleaseId, Arc<ReleaseMeter>)> {
-        lock(&self.releases)
+        self.releases
+            .lock()
             .iter()
             .map(|((s, r), meter)| (s.clone(), r.clone(), Arc::clone(meter)))
             .collect()
@@ -247,10 +244,10 @@ impl Meters {
             }
         };
 
-        for ((service, release), meter) in lock(&self.releases).iter() {
+        for ((service, release), meter) in self.releases.lock().iter() {
             add(service, Some(release), meter.recent(RECENT_WINDOW));
         }
-        for (service, meter) in lock(&self.unserved).iter() {
+        for (service, meter) in self.unserved.lock().iter() {
             add(service, None, meter.recent(RECENT_WINDOW));
         }
         recent
@@ -272,30 +269,31 @@ impl Meters {
     fn end_period(&self) {
         let mut services: BTreeMap<ServiceKey, Totals> = BTreeMap::new();
         let mut take = |service: &ServiceKey, meter: &ReleaseMeter| {
-            let totals = std::mem::take(&mut lock(&meter.0).period);
+            let totals = std::mem::take(&mut meter.0.lock().period);
             if totals != Totals::default() {
                 services.entry(service.clone()).or_default().add(&totals);
             }
         };
-        for ((service, _), meter) in lock(&self.releases).iter() {
+        for ((service, _), meter) in self.releases.lock().iter() {
             take(service, meter);
         }
-        for (service, meter) in lock(&self.unserved).iter() {
+        for (service, meter) in self.unserved.lock().iter() {
             take(service, meter);
         }
-        lock(&self.backlog).push(Instant::now(), services.into_iter().collect());
+        self.backlog.lock().push(Instant::now(), services.into_iter().collect());
     }
 
     /// Removes the newest period that no server has received, and returns its parts.
     pub fn take_period(&self) -> Option<Vec<TrafficPeriod>> {
-        lock(&self.backlog).take_newest(Instant::now())
+        self.backlog.lock().take_newest(Instant::now())
     }
 
     /// Forgets releases that are in no table and had no request for ten minutes.
     pub fn forget_unused(&self, now_second: u64) {
         let long_ago = now_second.saturating_sub(SECONDS_KEPT);
-        lock(&self.unserved).retain(|_, meter| !meter.is_quiet_since(long_ago));
-        lock(&self.releases)
+        self.unserved.lock().retain(|_, meter| !meter.is_quiet_since(long_ago));
+        self.releases
+            .lock()
             .retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_quiet_since(long_ago));
     }
 }

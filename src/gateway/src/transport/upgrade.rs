@@ -4,16 +4,14 @@
 use std::{
     io,
     pin::Pin,
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     task::{Context, Poll},
     time::Duration,
 };
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::Notify,
@@ -24,7 +22,6 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     clock::now_ms,
     split::tally::{FIRST_CHECK, Tally},
-    telemetry::measure::lock,
 };
 
 /// Time for both sides to hand over their connection after the instance has agreed.
@@ -107,16 +104,16 @@ struct Opening(Mutex<Option<Tally>>);
 
 impl Opening {
     fn is_closed_by(&self, bytes: &[u8]) -> bool {
-        lock(&self.0).is_some() && has_close_frame(bytes)
+        self.0.lock().is_some() && has_close_frame(bytes)
     }
 
     /// Counts the tunnel as served, unless it has been counted.
     fn end(&self) {
-        *lock(&self.0) = None;
+        *self.0.lock() = None;
     }
 
     fn closed_by_instance(&self) {
-        if let Some(mut tally) = lock(&self.0).take() {
+        if let Some(mut tally) = self.0.lock().take() {
             tally.closed_at_once();
         }
     }

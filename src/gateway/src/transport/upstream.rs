@@ -7,7 +7,7 @@ use std::{
     io,
     net::SocketAddr,
     pin::{Pin, pin},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -16,6 +16,7 @@ use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::{TokioExecutor, TokioIo, TokioTimer},
 };
+use parking_lot::Mutex;
 use tokio::{
     net::TcpStream,
     time::{Instant, Sleep, sleep, sleep_until, timeout},
@@ -28,7 +29,6 @@ use crate::{
     instances::{endpoint::Endpoint, retry::Failure},
     protocol::{body::RequestBody, closing::Answerable},
     split::tally::{FIRST_CHECK, Tally},
-    telemetry::measure::lock,
 };
 use swell_system::sockets::prepare;
 
@@ -241,7 +241,7 @@ impl Upstream {
             loop {
                 sleep((idle.timeout / 4).max(SWEEP_EVERY_MIN)).await;
                 let now = Instant::now();
-                lock(&idle.by_address).retain(|_, connections| {
+                idle.by_address.lock().retain(|_, connections| {
                     connections.retain(|kept| idle.is_usable(kept, now));
                     !connections.is_empty()
                 });
@@ -258,7 +258,7 @@ impl IdleConnections {
 
     /// Takes the connection that was used last, so that surplus ones time out.
     fn take(&self, address: SocketAddr, now: Instant) -> Option<Connection> {
-        let mut by_address = lock(&self.by_address);
+        let mut by_address = self.by_address.lock();
         let connections = by_address.get_mut(&address)?;
         std::iter::from_fn(|| connections.pop())
             .find(|kept| self.is_usable(kept, now))
@@ -280,7 +280,7 @@ impl IdleConnections {
     }
 
     fn put(&self, address: SocketAddr, connection: Connection) {
-        let mut by_address = lock(&self.by_address);
+        let mut by_address = self.by_address.lock();
         let connections = by_address.entry(address).or_default();
         if connections.len() < self.count_max {
             connections.push(IdleConnection { connection, since: Instant::now() });

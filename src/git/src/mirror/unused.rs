@@ -3,7 +3,7 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -65,7 +65,7 @@ impl Mirrors {
     /// Renames a mirror before its removal, so that a partly removed one is never used. Returns
     /// `None` if the mirror is in use.
     fn set_aside(&self, git_dir: &Path) -> io::Result<Option<PathBuf>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.turns.lock();
         let name = git_dir.file_stem().unwrap_or_default().to_string_lossy();
         if turns.get(&*name).is_some_and(Turns::are_shared) {
             return Ok(None);

@@ -1,13 +1,9 @@
 //! Records refused requests in the event log, at a bounded rate. A sender's first denials are
 //! recorded immediately, and the rest as one event with a count.
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
@@ -59,7 +55,7 @@ impl Denials {
         let request = cut(request, REQUEST_BYTES_MAX)
             .replace(|c: char| c != '…' && !(' '..='~').contains(&c), "?");
         let (window, noted) = &*self.shared;
-        let mut window = window.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = window.lock();
         window.note(Entry { sender, denial, request, count: 1 });
         if !window.due.is_empty() {
             noted.notify_one();
@@ -76,7 +72,7 @@ async fn propose(proposer: Arc<dyn Proposer>, shared: Arc<(Mutex<Window>, Notify
             ends_at = Instant::now() + WINDOW;
         }
 
-        let due = window.lock().unwrap_or_else(PoisonError::into_inner).take(has_ended);
+        let due = window.lock().take(has_ended);
         for Entry { sender, denial, request, count } in due {
             let token = sender
                 .origin

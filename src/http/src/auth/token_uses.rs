@@ -6,10 +6,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -239,5 +240,5 @@ async fn renew(node: Node, token: TokenId) {
 }
 
 fn lock(uses: &Mutex<Uses>) -> MutexGuard<'_, Uses> {
-    uses.lock().unwrap_or_else(PoisonError::into_inner)
+    uses.lock()
 }

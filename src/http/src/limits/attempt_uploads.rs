@@ -1,10 +1,9 @@
 //! Counts what each live attempt has uploaded to this server since the server started, so that no
 //! attempt can upload without limit.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
 
 use swell_artifacts::store::Stored;
 use swell_values::{digest::Digest, ids::RunnerName, image::LAYERS_MAX};
@@ -37,7 +36,7 @@ impl AttemptUploads {
         kind: UploadKind,
         digest: Digest,
     ) -> bool {
-        let mut runners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runners = self.0.lock();
         let attempts = runners.entry(runner).or_default();
         attempts.retain(|attempt, _| live.contains(attempt));
         let Uploads { objects, layers } = attempts.entry(attempt).or_default();
@@ -56,7 +55,7 @@ impl AttemptUploads {
 
     /// Notes that the attempt has sent all bytes of an admitted layer.
     pub fn complete_layer(&self, runner: &RunnerName, attempt: AttemptKey, layer: Stored) {
-        let mut runners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut runners = self.0.lock();
         if let Some(uploads) = runners.get_mut(runner).and_then(|all| all.get_mut(&attempt)) {
             uploads.layers.insert(layer.digest, Some(layer.size));
         }
@@ -64,7 +63,7 @@ impl AttemptUploads {
 
     /// The sizes of the attempt's complete layers.
     pub fn layers(&self, runner: &RunnerName, attempt: AttemptKey) -> BTreeMap<Digest, u64> {
-        let runners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let runners = self.0.lock();
         let uploads = runners.get(runner).and_then(|all| all.get(&attempt));
         let layers = uploads.into_iter().flat_map(|uploads| &uploads.layers);
         layers.filter_map(|(digest, size)| Some((*digest, (*size)?))).collect()
@@ -81,7 +80,7 @@ pub struct CacheUploads(Mutex<BTreeMap<AttemptKey, u64>>);
 impl CacheUploads {
     /// Counts an upload, and returns the attempt's total.
     pub fn add(&self, attempt: AttemptKey, bytes: u64) -> u64 {
-        let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut attempts = self.0.lock();
         if attempts.len() >= COUNTED_MAX && !attempts.contains_key(&attempt) {
             attempts.pop_first();
         }

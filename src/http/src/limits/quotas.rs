@@ -6,7 +6,7 @@ use std::{
     collections::HashMap,
     hash::{BuildHasher as _, RandomState},
     num::NonZeroU32,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -15,6 +15,7 @@ use hyper::{
     StatusCode,
     header::{HeaderValue, RETRY_AFTER},
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     limits::request_classes::{Limits, RequestClass},
@@ -220,7 +221,7 @@ impl Drop for Share {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

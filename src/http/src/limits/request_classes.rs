@@ -15,12 +15,13 @@ use hyper::{
     body::{Frame, SizeHint},
     header::{CONNECTION, HeaderValue, RETRY_AFTER},
 };
+use strum::VariantArray;
 use tokio::sync::Semaphore;
 
 use crate::problem::Problem;
 
 /// The purpose of a request. Requests of one class never wait for those of another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray)]
 pub enum RequestClass {
     /// Changes that people and programs request, and health checks.
     Change,
@@ -59,24 +60,7 @@ impl RequestClass {
     pub(crate) const COUNT: usize = RequestClass::Dashboard as usize + 1;
 
     /// All classes, in the order of their declaration.
-    const ALL: [Self; Self::COUNT] = [
-        Self::Change,
-        Self::Read,
-        Self::Watch,
-        Self::Agents,
-        Self::Gateways,
-        Self::Runners,
-        Self::Content,
-        Self::Transfer,
-        Self::Results,
-        Self::Caches,
-        Self::Layers,
-        Self::Secrets,
-        Self::Certificates,
-        Self::Hook,
-        Self::Output,
-        Self::Dashboard,
-    ];
+    const ALL: [Self; Self::COUNT] = *Self::VARIANTS.as_array().unwrap();
 
     /// Whether requests of this class wait for updates, which a server only gets while it is in
     /// contact with the majority.

@@ -10,11 +10,12 @@ mod wording;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::watch,
@@ -155,7 +156,7 @@ impl Pulls {
 
     /// Adds the asker to the image's pull, which begins if necessary. `None` if there is no room.
     fn join(&self, question: &Question, plan: PullPlan) -> Option<Joined> {
-        let mut pulls = self.by_name.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pulls = self.by_name.lock();
         pulls.retain(|_, pull| !pull.has_ended() || pull.asked_at.elapsed() < RESULT_KEPT_FOR);
         let name = plan.name.clone();
         let mut pull = match pulls.remove(&name) {

@@ -4,9 +4,11 @@
 use std::{
     collections::HashMap,
     hash::Hash,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// A result is kept for this multiple of its computation time. Each key therefore uses at most a
 /// tenth of one processor, however fast state changes and however many clients ask.
@@ -75,7 +77,7 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
                 slot.is_deciding = true;
                 break;
             }
-            answers = self.decided.wait(answers).unwrap_or_else(PoisonError::into_inner);
+            self.decided.wait(&mut answers);
         }
 
         drop(answers);
@@ -109,7 +111,7 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<K, Slot<V>>> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.answers.lock()
     }
 }
 

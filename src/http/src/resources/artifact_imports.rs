@@ -2,10 +2,7 @@
 //! file. The archive is stored and hashed as it arrives, then read back once to validate its
 //! contents; it is never in memory as a whole.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{io, sync::Arc};
 
 use axum::{
     body::{Body, Bytes},
@@ -13,6 +10,7 @@ use axum::{
 };
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
+use parking_lot::Mutex;
 
 use super::{builds::build_id, image_pulls, image_uploads};
 use crate::{
@@ -188,7 +186,7 @@ async fn store(
     let hasher = Arc::new(Mutex::new(ContentHasher::new(app.options.artifact_bytes_max)));
     let passing = Arc::clone(&hasher);
     let hashed = archive.and_then(move |chunk| {
-        let counted = passing.lock().unwrap_or_else(PoisonError::into_inner).update(&chunk);
+        let counted = passing.lock().update(&chunk);
         std::future::ready(
             counted
                 .map(|()| chunk)
@@ -200,7 +198,7 @@ async fn store(
     let hasher = Arc::into_inner(hasher).ok_or_else(|| {
         Problem::internal("the content store did not release the upload's stream")
     })?;
-    let content = hasher.into_inner().unwrap_or_else(PoisonError::into_inner).finish();
+    let content = hasher.into_inner().finish();
     Ok((stored, content))
 }
 

@@ -2,7 +2,7 @@
 //! discovery is cached and the number of waiting requests is bounded.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -11,6 +11,7 @@ use futures::{
     future::{BoxFuture, Shared},
 };
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{problem::Problem, secrets::Secrets};
@@ -64,7 +65,7 @@ impl Connection {
     }
 
     fn discovery(&self, settings: &IdentityProvider) -> Result<Discovery, OidcError> {
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock();
         if let Some(cached) = &*cached
             && cached.settings == *settings
             && cached.begun_at.elapsed() < CACHED_FOR

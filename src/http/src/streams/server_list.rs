@@ -1,11 +1,9 @@
 //! The addresses of the cluster's servers, which sessions pass on to machines.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use swell_raft::Node;
 use swell_records::server::Servers;
@@ -27,7 +25,7 @@ impl ServerList {
 
     /// Returns the addresses, one per line, if they differ from `sent`, and stores them in `sent`.
     pub fn news(&self, sent: &mut Bytes) -> Option<Bytes> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let (read_at, list) = &mut *last;
         if read_at.is_none_or(|at| at.elapsed() >= READ_EVERY)
             && let Ok(servers) = Servers::load(&self.node.view())

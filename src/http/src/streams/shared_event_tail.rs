@@ -1,11 +1,9 @@
 //! The in-memory tail of the event log. All streams of this server share it, so each event is
 //! encoded only once.
 
-use std::{
-    sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
     task::AbortHandle,
@@ -76,7 +74,7 @@ impl SharedEventTail {
     /// Reads the tail. Returns `None` until the change feed has delivered its first item. `read`
     /// must not block.
     pub fn read<T>(&self, read: impl FnOnce(&EventTail) -> Option<T>) -> Option<T> {
-        self.0.tail.events.read().unwrap_or_else(PoisonError::into_inner).as_ref().and_then(read)
+        self.0.tail.events.read().as_ref().and_then(read)
     }
 
     /// Waits for a permit for one read of the database.
@@ -152,7 +150,7 @@ impl Tail {
     }
 
     fn events(&self) -> RwLockWriteGuard<'_, Option<EventTail>> {
-        self.events.write().unwrap_or_else(PoisonError::into_inner)
+        self.events.write()
     }
 }
 

@@ -11,9 +11,10 @@ use std::{
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::SystemTime,
 };
+
+use parking_lot::Mutex;
 
 use crate::folder::make_dir;
 use swell_sandbox::shim::boot_id;
@@ -48,7 +49,7 @@ impl CacheLayers {
     /// Returns the directory of a cache if this runner has it. The cache is kept as long as the
     /// directory `attempt` exists.
     pub fn take(&self, index: Digest, attempt: &Path) -> io::Result<Option<PathBuf>> {
-        let _choosing = self.choosing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _choosing = self.choosing.lock();
         let folder = self.folder(index);
         match fs::hard_link(folder.join(SIZE_FILE), attempt.join(format!("cache-{}", index.hex())))
         {
@@ -104,7 +105,7 @@ impl CacheLayers {
     /// Moves the least recently used layers to `trash` until `bytes` more fit. The limit is the
     /// smaller of `bytes_max` and half of the space that would be free without any layer.
     fn evict_for(&self, bytes: u64, trash: &Path) -> io::Result<()> {
-        let _choosing = self.choosing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _choosing = self.choosing.lock();
         let mut unused = Vec::new();
         let mut total = 0;
         for entry in fs::read_dir(&self.root)? {

@@ -16,11 +16,12 @@ mod gaps;
 use std::{
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
+use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, DBRecoveryMode, Direction, IteratorMode, ReadOptions, WriteBatch};
 
 use super::{
@@ -123,7 +124,7 @@ impl Shared {
     }
 
     fn gaps(&self) -> Gaps {
-        self.gaps.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.gaps.lock().clone()
     }
 
     /// Changes the gaps atomically with the writes of `batch`.
@@ -132,7 +133,7 @@ impl Shared {
         mut batch: WriteBatch,
         change: impl FnOnce(&mut Gaps),
     ) -> Result<(), StorageError> {
-        let mut gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gaps = self.gaps.lock();
         let mut changed = gaps.clone();
         change(&mut changed);
         batch.put_cf(
@@ -210,8 +211,7 @@ impl EventStore {
         if let Some(bytes) =
             shared.db.get_cf(shared.family(META)?, GAPS).map_err(shared.failed("read"))?
         {
-            *shared.gaps.lock().unwrap_or_else(PoisonError::into_inner) =
-                codec::decode(&bytes).map_err(|error| shared.unusable(error))?;
+            *shared.gaps.lock() = codec::decode(&bytes).map_err(|error| shared.unusable(error))?;
         }
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -255,12 +255,12 @@ impl EventStore {
 
     /// Makes the events up to `last` visible to readers. Their state must already be committed.
     pub fn show_up_to(&self, last: EventSeq) {
-        *self.shared.visible.lock().unwrap_or_else(PoisonError::into_inner) = last;
+        *self.shared.visible.lock() = last;
     }
 
     /// The newest event that readers see; `0.0` before the first.
     pub fn last(&self) -> EventSeq {
-        *self.shared.visible.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.visible.lock()
     }
 
     /// The newest event that was written, or the end of the last gap if that is later.
@@ -481,7 +481,7 @@ impl EventStore {
         go_on: impl Fn() -> bool,
     ) -> Result<(), StorageError> {
         let shared = &*self.shared;
-        *shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner) = last;
+        *shared.forgotten.lock() = last;
         // The gap is recorded first, so that a reader either sees all of these events or learns
         // that they are gone.
         shared.change_gaps(WriteBatch::default(), |gaps| {
@@ -541,7 +541,7 @@ impl EventStore {
     /// The last event that was passed to [`EventStore::forget_up_to`] since the database was
     /// opened, or `0.0` if there was no call.
     pub fn forgotten(&self) -> EventSeq {
-        *self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.forgotten.lock()
     }
 
     /// Sets whether readers of missing events are told to wait for them, instead of to continue
@@ -559,7 +559,7 @@ impl EventStore {
     /// Fills part of a gap with `events`, which must directly follow `after`. Does nothing if some
     /// of them have been forgotten in the meantime.
     pub fn fill(&self, after: EventSeq, events: &[Event]) -> Result<(), StorageError> {
-        let forgotten = self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner);
+        let forgotten = self.shared.forgotten.lock();
         if *forgotten > after {
             return Ok(());
         }

@@ -5,11 +5,12 @@ use std::{
     ops::Range,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{ColumnFamily, DB};
 
 #[cfg(feature = "testing")]
@@ -80,7 +81,7 @@ impl FlushedLog {
 
 impl Shared {
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {

@@ -1,7 +1,9 @@
 //! Lets a test pause the log's writer, so that entries are replicated but not yet on disk, and then
 //! kill the writer in that state. For tests only.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex};
 
 /// What the writer may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -25,14 +27,14 @@ pub struct WriterGate {
 impl WriterGate {
     /// Changes what the writer may do from its next write on.
     pub fn set(&self, passage: Passage) {
-        *self.passage.lock().unwrap_or_else(PoisonError::into_inner) = passage;
+        *self.passage.lock() = passage;
         self.changed.notify_all();
     }
 
     /// Waits while the gate is held.
     pub(super) fn wait(&self) -> Passage {
-        let passage = self.passage.lock().unwrap_or_else(PoisonError::into_inner);
-        let passed = self.changed.wait_while(passage, |passage| *passage == Passage::Held);
-        *passed.unwrap_or_else(PoisonError::into_inner)
+        let mut passage = self.passage.lock();
+        self.changed.wait_while(&mut passage, |passage| *passage == Passage::Held);
+        *passage
     }
 }

@@ -1,6 +1,6 @@
 //! Writes changes to the log, syncs them, and answers the waiting callers.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use rocksdb::{WriteBatch, WriteOptions};
 use tokio::sync::mpsc;
@@ -34,7 +34,7 @@ pub(super) fn run(shared: &Shared, mut requests: mpsc::Receiver<Request>) {
             group.push(request);
         }
         let count = group.len();
-        write(shared, &mut shared.failed.lock().unwrap_or_else(PoisonError::into_inner), group);
+        write(shared, &mut shared.failed.lock(), group);
         shared.state().queued -= count;
     }
 }

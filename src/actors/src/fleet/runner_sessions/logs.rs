@@ -2,15 +2,13 @@
 //! has passed on the previous one. The server therefore holds one batch per reader, and nothing of
 //! a log that nobody follows.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 
 use swell_wire::build::{
@@ -44,7 +42,7 @@ impl LogRelay {
     }
 
     fn readers(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock()
     }
 
     /// Streams a log from byte `start`. Returns `None` if there are already [`LOG_READERS_MAX`]

@@ -3,9 +3,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use crate::fleet::runner_liveness::RunnerLiveness;
 use swell_raft::View;
@@ -35,7 +36,7 @@ impl Pools {
         if is_queue_held(view)? {
             return Ok(PoolAdvice::Stay);
         }
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let (at, advice) = &mut *last;
         if at.is_none_or(|at| at.elapsed() >= KEPT_FOR) {
             *advice = advise_pools(&scheduler_input(view, &liveness.available())?);

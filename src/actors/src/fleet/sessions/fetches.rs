@@ -1,6 +1,6 @@
 //! Keeps the reports of this server's agents on the artifacts that they fetch.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::view::Projections;
 use swell_wire::distribution::{FetchReport, Ledger};
@@ -14,7 +14,7 @@ pub(super) struct Fetches(Mutex<Ledger>);
 
 impl Fetches {
     pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records the reports of `target`. The reports are filtered, so a hostile agent can neither

@@ -5,11 +5,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -118,7 +119,7 @@ impl OtherServers {
 
     /// The servers that are alive and hold their lease.
     pub fn answering(&self) -> MutexGuard<'_, BTreeSet<u64>> {
-        self.answering.lock().unwrap_or_else(PoisonError::into_inner)
+        self.answering.lock()
     }
 
     /// Returns the address of an agent other than `agent` that serves `target` on one of `servers`.

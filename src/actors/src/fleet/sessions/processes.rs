@@ -1,12 +1,9 @@
 //! Asks this server's agents about the processes of a rollout, and keeps their latest answers.
 //! Only requested answers are kept, so the memory does not grow with the fleet.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::table::SessionTable;
@@ -69,6 +66,6 @@ impl ProcessQueries {
     }
 
     fn queries(&self) -> MutexGuard<'_, BTreeMap<(RolloutId, u32), Asked>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

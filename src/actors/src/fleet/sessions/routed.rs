@@ -2,12 +2,9 @@
 //! queue. Each session is registered once, and its outbox keeps what it waits for, so slow gateways
 //! do not block any session.
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::outbox::Outbox;
@@ -69,8 +66,8 @@ impl AwaitedRoutes {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Vec<Arc<Outbox>>>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, Vec<Arc<Outbox>>>> {
+        self.sessions.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The projections of state that sessions read. One task updates them from the change feed, and
 //! notifies the sessions whose desired state may have changed.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 use super::table::SessionTable;
@@ -75,7 +76,7 @@ impl FleetView {
     }
 
     pub fn read(&self) -> RwLockReadGuard<'_, Projections> {
-        self.projections.read().unwrap_or_else(PoisonError::into_inner)
+        self.projections.read()
     }
 
     /// Waits until the projections include everything up to the log index `index`.
@@ -95,10 +96,7 @@ impl FleetView {
                     let Some(built) = blocking(move || Projections::from_view(&view)).await else {
                         return Ok(());
                     };
-                    let former = std::mem::replace(
-                        &mut *self.projections.write().unwrap_or_else(PoisonError::into_inner),
-                        built?,
-                    );
+                    let former = std::mem::replace(&mut *self.projections.write(), built?);
                     // Drop the old projections on a blocking thread, because that takes long for a
                     // large fleet.
                     tokio::task::spawn_blocking(move || drop(former));
@@ -122,7 +120,7 @@ impl FleetView {
         sessions: &SessionTable,
     ) -> Result<(), TablesError> {
         let (assigned, planned) = {
-            let mut projections = self.projections.write().unwrap_or_else(PoisonError::into_inner);
+            let mut projections = self.projections.write();
             let Projections {
                 targets,
                 assignments,
