@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_records::certificate::{Authority, HostCertificate, HostName};
 use swell_values::{
     ids::{EnvironmentName, SecretName},
@@ -38,6 +39,8 @@ pub struct CertificateView {
 /// The state of a host's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum CertificateState {
     /// A certificate was requested, or is due for renewal.
     Ordering,
@@ -48,12 +51,8 @@ pub enum CertificateState {
 
 impl CertificateState {
     /// The state's stable name in the API.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Ordering => "ordering",
-            Self::Valid => "valid",
-            Self::Failing => "failing",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The API's views of tasks.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_records::{
     gate::Gate,
     task::{Decision, TaskExit, TaskHistory, TaskRun, TaskState, Trigger},
@@ -17,6 +18,8 @@ use crate::open::Open;
 /// What caused a task to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum TaskKind {
     /// The `before` task of a rollout, such as a migration.
     Before,
@@ -30,14 +33,8 @@ pub enum TaskKind {
 
 impl TaskKind {
     /// The kind's stable name in the API.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Before => "before",
-            Self::After => "after",
-            Self::Gate => "gate",
-            Self::Scheduled => "scheduled",
-            Self::Manual => "manual",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

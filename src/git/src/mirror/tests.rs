@@ -1,6 +1,10 @@
 //! Tests with the real git, of mirrors whose sources a hostile developer chose.
 
-use std::{fs, os::unix::fs::symlink, sync::mpsc};
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    sync::{Mutex, mpsc},
+};
 
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 

@@ -57,10 +57,10 @@ pub enum RequestClass {
 }
 
 impl RequestClass {
-    pub(crate) const COUNT: usize = RequestClass::Dashboard as usize + 1;
+    pub(crate) const COUNT: usize = Self::VARIANTS.len();
 
     /// All classes, in the order of their declaration.
-    const ALL: [Self; Self::COUNT] = *Self::VARIANTS.as_array().unwrap();
+    const ALL: [Self; Self::COUNT] = *Self::VARIANTS.as_array().expect("same length");
 
     /// Whether requests of this class wait for updates, which a server only gets while it is in
     /// contact with the majority.

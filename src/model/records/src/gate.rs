@@ -1,11 +1,14 @@
 //! The kinds of gates that a rollout must pass.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// A condition that a release must meet. Each of the first five variants is the main gate of a
 /// [`Step`]. The others are checks that run within a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Gate {
     /// The `before` task succeeds. No target has changed yet.
     Before,
@@ -30,18 +33,8 @@ pub enum Gate {
 
 impl Gate {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Gate::Convergence => "convergence",
-            Gate::Check => "check",
-            Gate::Bake => "bake",
-            Gate::Analysis => "analysis",
-            Gate::Http(_) => "http",
-            Gate::Prometheus(_) => "prometheus",
-            Gate::Before => "before",
-            Gate::After => "after",
-            Gate::Command(_) => "command",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Whether the run of a task decides this gate.

@@ -1,6 +1,7 @@
 //! The states of health of a target and of a deployment.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use utoipa::ToSchema;
 
 use crate::fleet::{ObservedTargets, chunk::TargetChunk};
@@ -8,6 +9,8 @@ use crate::fleet::{ObservedTargets, chunk::TargetChunk};
 /// Health of one pipeline on one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum TargetHealth {
     /// Every service responds, and none is failing.
     Healthy,
@@ -21,13 +24,8 @@ pub enum TargetHealth {
 
 impl TargetHealth {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Starting => "starting",
-            Self::Unhealthy => "unhealthy",
-            Self::Unreachable => "unreachable",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// The health of `target`, which must be in the chunk that `observed` covers.
@@ -62,6 +60,8 @@ impl TargetHealth {
 /// Overall health of a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum HealthState {
     /// No target is supposed to run the pipeline.
     Stopped,
@@ -78,15 +78,8 @@ pub enum HealthState {
 
 impl HealthState {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Stopped => "stopped",
-            Self::Healthy => "healthy",
-            Self::Starting => "starting",
-            Self::Degraded => "degraded",
-            Self::Down => "down",
-            Self::Unknown => "unknown",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Whether the deployment needs a person's attention.

@@ -1,6 +1,7 @@
 //! The topics that people are alerted to, and how far each receiver has been served.
 
 use serde::{Deserialize, Serialize};
+use strum::VariantArray;
 use swell_values::{
     digest::Digest,
     event_seq::EventSeq,
@@ -22,6 +23,7 @@ const RETRIED_FOR: Millis = Millis(12 * 3_600_000);
 /// A kind of event to which a receiver can subscribe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(VariantArray)]
 pub enum Topic {
     /// A build failed, timed out, or lost all of its attempts.
     FailedBuild,
@@ -59,21 +61,7 @@ pub enum Topic {
 
 impl Topic {
     /// All topics, in the order of their definition.
-    pub const ALL: [Self; 13] = [
-        Self::FailedBuild,
-        Self::Rollback,
-        Self::Restart,
-        Self::FailedInstance,
-        Self::FailingRequests,
-        Self::LostTarget,
-        Self::FailedServer,
-        Self::Approval,
-        Self::Protection,
-        Self::FailedTask,
-        Self::Deploy,
-        Self::Warning,
-        Self::Condition,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.as_array().expect("same length");
 
     /// The topics that an event belongs to. Most events have none.
     pub fn of(event: &Event) -> &'static [Self] {

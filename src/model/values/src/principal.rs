@@ -3,6 +3,7 @@
 use std::{fmt, net::IpAddr, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use utoipa::ToSchema;
 
 use crate::ids::TokenId;
@@ -12,6 +13,8 @@ use crate::ids::TokenId;
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Role {
     /// May do everything that a person can do, including administration.
     Admin,
@@ -52,19 +55,8 @@ impl Role {
     pub const JOINING: [Role; 4] = [Role::Server, Role::Agent, Role::Gateway, Role::Runner];
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Role::Admin => "admin",
-            Role::Developer => "developer",
-            Role::Viewer => "viewer",
-            Role::Agent => "agent",
-            Role::Gateway => "gateway",
-            Role::Runner => "runner",
-            Role::Server => "server",
-            Role::System => "system",
-            Role::Member => "member",
-            Role::Service => "service",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Whether this role is for people, or for programs that act on a person's behalf.

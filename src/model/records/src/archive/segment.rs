@@ -6,6 +6,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 use swell_values::{digest::Digest, subject::Subject, units::Timestamp};
 
 use crate::tables::{
@@ -18,6 +19,8 @@ pub const NUMBER_RANGES_MAX: usize = 8;
 /// The kind of content in a segment. Each segment holds only one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ArchiveKind {
     Events,
     Builds,
@@ -27,8 +30,7 @@ pub enum ArchiveKind {
 
 impl ArchiveKind {
     /// All kinds, in the order in which their segments are merged.
-    pub const ALL: [ArchiveKind; 4] =
-        [ArchiveKind::Events, ArchiveKind::Builds, ArchiveKind::Rollouts, ArchiveKind::Releases];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.as_array().expect("same length");
 
     /// The kind of segment that holds `what`.
     pub fn of(what: &Archivable) -> Self {
@@ -40,13 +42,8 @@ impl ArchiveKind {
     }
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            ArchiveKind::Events => "events",
-            ArchiveKind::Builds => "builds",
-            ArchiveKind::Rollouts => "rollouts",
-            ArchiveKind::Releases => "releases",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

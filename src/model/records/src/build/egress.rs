@@ -2,6 +2,7 @@
 //! many bytes.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_pipeline_file::{DESTINATIONS_MAX, HOST_BYTES_MAX};
 use utoipa::ToSchema;
 
@@ -12,6 +13,8 @@ const REFUSALS_MAX: usize = 16;
 /// The outcome of a build's attempt to connect to a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum EgressOutcome {
     Reached,
     /// The build looked up a name that is not in its list of allowed hosts.
@@ -32,16 +35,8 @@ pub enum EgressOutcome {
 
 impl EgressOutcome {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Reached => "reached",
-            Self::NotListed => "not-listed",
-            Self::OtherHost => "other-host",
-            Self::PrivateAddress => "private-address",
-            Self::ProtectedAddress => "protected-address",
-            Self::Unreachable => "unreachable",
-            Self::ProxyFailed => "proxy-failed",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 use swell_pipeline_file::BuiltImage;
 use swell_values::{
     digest::Digest,
@@ -34,6 +35,8 @@ pub const RUNNER_GRACE: Millis = Millis::from_secs(30);
 /// State of a build. [`BuildState::may_become`] defines the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum BuildState {
     /// Waiting for a runner.
     Queued,
@@ -66,21 +69,7 @@ pub enum BuildState {
 
 impl BuildState {
     /// All states, in the order of a build's life.
-    pub const ALL: [BuildState; 13] = [
-        BuildState::Queued,
-        BuildState::Building,
-        BuildState::Testing,
-        BuildState::Packaging,
-        BuildState::Uploading,
-        BuildState::ReadyToDeploy,
-        BuildState::Passed,
-        BuildState::BuildFailed,
-        BuildState::TestFailed,
-        BuildState::Canceled,
-        BuildState::Superseded,
-        BuildState::TimedOut,
-        BuildState::Exhausted,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.as_array().expect("same length");
 
     /// Whether an attempt is running.
     pub fn is_running(self) -> bool {
@@ -124,22 +113,8 @@ impl BuildState {
     }
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            BuildState::Queued => "queued",
-            BuildState::Building => "building",
-            BuildState::Testing => "testing",
-            BuildState::Packaging => "packaging",
-            BuildState::Uploading => "uploading",
-            BuildState::ReadyToDeploy => "ready-to-deploy",
-            BuildState::Passed => "passed",
-            BuildState::BuildFailed => "build-failed",
-            BuildState::TestFailed => "test-failed",
-            BuildState::Canceled => "canceled",
-            BuildState::Superseded => "superseded",
-            BuildState::TimedOut => "timed-out",
-            BuildState::Exhausted => "exhausted",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 
@@ -155,6 +130,8 @@ impl fmt::Display for BuildState {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Phase {
     /// Making a clean checkout of the exact commit, and reading the pipeline file.
     Checkout,
@@ -170,18 +147,11 @@ pub enum Phase {
 
 impl Phase {
     /// All phases, in the order in which they run.
-    pub const ALL: [Phase; 5] =
-        [Phase::Checkout, Phase::Build, Phase::Test, Phase::Package, Phase::Upload];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.as_array().expect("same length");
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Phase::Checkout => "checkout",
-            Phase::Build => "build",
-            Phase::Test => "test",
-            Phase::Package => "package",
-            Phase::Upload => "upload",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// State of the build while this phase runs.
@@ -242,6 +212,8 @@ pub struct BuildFailure {
 /// The infrastructure failure to which an attempt was lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum LossReason {
     /// The runner did not acknowledge the assignment within [`ACKNOWLEDGE_WITHIN`].
     NotAcknowledged,
@@ -258,14 +230,8 @@ pub enum LossReason {
 
 impl LossReason {
     /// The stable name.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            LossReason::NotAcknowledged => "not-acknowledged",
-            LossReason::NotOnRunner => "not-on-runner",
-            LossReason::RunnerSilent => "runner-silent",
-            LossReason::NeedsMore(_) => "needs-more",
-            LossReason::Reported(_) => "reported",
-        }
+    pub fn name(&self) -> &'static str {
+        self.into()
     }
 
     /// Returns the reason with this stable name. The name of [`LossReason::Reported`] gives None,

@@ -1,6 +1,7 @@
 //! The kinds of conditions, and how each is treated.
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 use swell_values::units::{Millis, Timestamp};
 use utoipa::ToSchema;
 
@@ -10,6 +11,8 @@ pub const LISTED_FOR: Millis = Millis::from_secs(86_400);
 /// Kind of a condition. The most severe kind sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ConditionKind {
     /// A service has no instance that serves.
     ServiceDown,
@@ -83,81 +86,11 @@ pub enum ConditionKind {
 
 impl ConditionKind {
     /// All kinds, in the order of their definition.
-    pub const ALL: &[Self] = &[
-        Self::ServiceDown,
-        Self::NoGateway,
-        Self::RequestsFailing,
-        Self::TrafficHeld,
-        Self::ServiceUnknown,
-        Self::ServiceShort,
-        Self::InstancesFailing,
-        Self::FirstDeployFailed,
-        Self::Detached,
-        Self::AccessSuspended,
-        Self::GatewayLost,
-        Self::TargetsUnreachable,
-        Self::DiskFull,
-        Self::DataAtRisk,
-        Self::LayerFull,
-        Self::IsolationReduced,
-        Self::ServerLost,
-        Self::ServerFull,
-        Self::ServerDiverged,
-        Self::ServerBehind,
-        Self::SnapshotDamaged,
-        Self::StoreFull,
-        Self::RepositoryDamaged,
-        Self::ActorFailing,
-        Self::BackupFailed,
-        Self::BackupOverdue,
-        Self::CertificateExpiring,
-        Self::CertificateFileExpiring,
-        Self::CertificateFailing,
-        Self::TokensExpiring,
-        Self::AwaitsUpgrade,
-        Self::NeedsDecision,
-        Self::RolledBack,
-        Self::BuildFailed,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::ServiceDown => "service-down",
-            Self::NoGateway => "no-gateway",
-            Self::RequestsFailing => "requests-failing",
-            Self::TrafficHeld => "traffic-held",
-            Self::ServiceUnknown => "service-unknown",
-            Self::ServiceShort => "service-short",
-            Self::InstancesFailing => "instances-failing",
-            Self::FirstDeployFailed => "first-deploy-failed",
-            Self::Detached => "detached",
-            Self::AccessSuspended => "access-suspended",
-            Self::GatewayLost => "gateway-lost",
-            Self::TargetsUnreachable => "targets-unreachable",
-            Self::DiskFull => "disk-full",
-            Self::DataAtRisk => "data-at-risk",
-            Self::LayerFull => "layer-full",
-            Self::IsolationReduced => "isolation-reduced",
-            Self::ServerLost => "server-lost",
-            Self::ServerFull => "server-full",
-            Self::ServerDiverged => "server-diverged",
-            Self::ServerBehind => "server-behind",
-            Self::SnapshotDamaged => "snapshot-damaged",
-            Self::StoreFull => "store-full",
-            Self::RepositoryDamaged => "repository-damaged",
-            Self::ActorFailing => "actor-failing",
-            Self::BackupFailed => "backup-failed",
-            Self::BackupOverdue => "backup-overdue",
-            Self::CertificateExpiring => "certificate-expiring",
-            Self::CertificateFileExpiring => "certificate-file-expiring",
-            Self::CertificateFailing => "certificate-failing",
-            Self::TokensExpiring => "tokens-expiring",
-            Self::AwaitsUpgrade => "awaits-upgrade",
-            Self::NeedsDecision => "needs-decision",
-            Self::RolledBack => "rolled-back",
-            Self::BuildFailed => "build-failed",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Whether something is broken, so that `swell doctor` fails and people are notified. The other

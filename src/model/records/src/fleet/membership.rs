@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_values::ids::EnvironmentName;
 use utoipa::ToSchema;
 
@@ -19,6 +20,8 @@ use crate::{
 /// Whether the agent of a target is connected, and if not, whether rollouts still wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum TargetState {
     Connected,
     /// The agent is disconnected, but not for long enough to be declared lost. Rollouts wait for
@@ -43,12 +46,8 @@ impl TargetState {
     }
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            TargetState::Connected => "connected",
-            TargetState::Disconnected => "disconnected",
-            TargetState::Lost => "lost",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

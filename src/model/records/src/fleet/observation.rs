@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_values::{
     digest::Digest,
     ids::{
@@ -23,6 +24,8 @@ use crate::{
 /// Progress of a target with the release that it should run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Progress {
     /// The target is fetching, verifying or unpacking the release.
     Fetching,
@@ -49,22 +52,16 @@ impl Progress {
     }
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Progress::Fetching => "fetching",
-            Progress::Starting => "starting",
-            Progress::Healthy => "healthy",
-            Progress::Unhealthy => "unhealthy",
-            Progress::Failed => "failed",
-            Progress::Stopping => "stopping",
-            Progress::Stopped => "stopped",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 
 /// State of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum InstanceState {
     /// The instance has started, but has not passed its probes yet.
     Starting,
@@ -81,14 +78,8 @@ pub enum InstanceState {
 
 impl InstanceState {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            InstanceState::Starting => "starting",
-            InstanceState::Serving => "serving",
-            InstanceState::Unhealthy => "unhealthy",
-            InstanceState::Draining => "draining",
-            InstanceState::Warm => "warm",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

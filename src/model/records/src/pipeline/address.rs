@@ -4,11 +4,14 @@
 
 use std::{fmt, net::Ipv6Addr, str::FromStr};
 
+use strum::IntoStaticStr;
+
 /// The longest address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 2000;
 
 /// The way in which git reaches a repository.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Transport {
     Https,
     Ssh,
@@ -19,13 +22,8 @@ pub enum Transport {
 
 impl Transport {
     /// Git's name for the transport, as used in `GIT_ALLOW_PROTOCOL`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Transport::Https => "https",
-            Transport::Ssh => "ssh",
-            Transport::Http => "http",
-            Transport::File => "file",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

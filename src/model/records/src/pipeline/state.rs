@@ -1,6 +1,7 @@
 //! Records of pipelines: their settings, and the refs that were considered.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_values::{
     ids::{BuildId, PipelineName, ReleaseId, RepositoryName},
     units::{Millis, Timestamp},
@@ -178,6 +179,8 @@ pub const SKIPPED_AT_ONCE_MAX: usize = 250;
 /// Why a moved ref leads to no build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum SkipReason {
     /// The ref was deleted.
     RefDeleted,
@@ -193,14 +196,8 @@ pub enum SkipReason {
 
 impl SkipReason {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            SkipReason::RefDeleted => "ref-deleted",
-            SkipReason::NoPipelineFile => "no-pipeline-file",
-            SkipReason::NoMatchingPath => "no-matching-path",
-            SkipReason::NoMatchingTag => "no-matching-tag",
-            SkipReason::OldTag => "old-tag",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// The reason with this stable name.

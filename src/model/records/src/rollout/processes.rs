@@ -2,6 +2,7 @@
 //! output of a service, because everybody who sees the rollout may read them.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_values::{digest::Digest, ids::ServiceName, units::Millis};
 
 /// The most warnings of one rollout.
@@ -48,6 +49,8 @@ impl ProcessEvidence {
 /// The finding of one signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ProcessSymptom {
     /// The new release keeps printing a stack trace that the old release never printed.
     Errors { count: u64 },
@@ -62,12 +65,7 @@ pub enum ProcessSymptom {
 
 impl ProcessSymptom {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Errors { .. } => "errors",
-            Self::ConnectionErrors { .. } => "connection-errors",
-            Self::Cpu { .. } => "cpu",
-            Self::Memory { .. } => "memory",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }

@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_values::{ids::TargetName, principal::Principal, units::Timestamp};
 use utoipa::ToSchema;
 
 /// State of a restart. Every state except `restarting` is final.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum RestartState {
     Restarting,
     /// Every target that could be reached has new, healthy instances.
@@ -24,13 +27,8 @@ pub enum RestartState {
 
 impl RestartState {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Restarting => "restarting",
-            Self::Restarted => "restarted",
-            Self::Failed => "failed",
-            Self::Superseded => "superseded",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

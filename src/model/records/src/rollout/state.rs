@@ -4,6 +4,7 @@ use std::fmt;
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 use swell_analysis::Weight;
 use swell_pipeline_file::Analysis;
 use swell_values::{
@@ -37,6 +38,8 @@ pub const ELAPSED_SHARE: u64 = 10;
 /// State of a rollout. [`RolloutState::may_become`] has the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum RolloutState {
     /// The rollout is waiting for its plan, or for the reason in
     /// [`RolloutHead::blocked`](super::RolloutHead::blocked).
@@ -65,18 +68,7 @@ pub enum RolloutState {
 
 impl RolloutState {
     /// All states, in the order of a rollout's life.
-    pub const ALL: [RolloutState; 10] = [
-        RolloutState::Blocked,
-        RolloutState::Deploying,
-        RolloutState::CanaryCheck,
-        RolloutState::RollingOut,
-        RolloutState::RollingBack,
-        RolloutState::Deployed,
-        RolloutState::RolledBack,
-        RolloutState::Canceled,
-        RolloutState::Preempted,
-        RolloutState::Failed,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.as_array().expect("same length");
 
     /// Whether the rollout has ended: no state follows.
     pub fn is_end(self) -> bool {
@@ -107,19 +99,8 @@ impl RolloutState {
     }
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            RolloutState::Blocked => "blocked",
-            RolloutState::Deploying => "deploying",
-            RolloutState::CanaryCheck => "canary-check",
-            RolloutState::RollingOut => "rolling-out",
-            RolloutState::RollingBack => "rolling-back",
-            RolloutState::Deployed => "deployed",
-            RolloutState::RolledBack => "rolled-back",
-            RolloutState::Canceled => "canceled",
-            RolloutState::Preempted => "preempted",
-            RolloutState::Failed => "failed",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 
@@ -257,6 +238,8 @@ pub struct Step {
 /// Conclusion of a gate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Verdict {
     /// The rollout continues.
     Pass,
@@ -274,14 +257,8 @@ pub enum Verdict {
 
 impl Verdict {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Verdict::Pass => "pass",
-            Verdict::Fail => "fail",
-            Verdict::Suspect => "suspect",
-            Verdict::Inconclusive => "inconclusive",
-            Verdict::Overridden => "overridden",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 
@@ -370,6 +347,8 @@ pub type PreviousAssignments = Vec<(Option<ReleaseId>, RoaringBitmap)>;
 /// Progress of one wave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum WaveStatus {
     /// The wave has not begun, or had not finished when the rollout ended.
     Waiting,
@@ -381,13 +360,8 @@ pub enum WaveStatus {
 
 impl WaveStatus {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            WaveStatus::Waiting => "waiting",
-            WaveStatus::Active => "active",
-            WaveStatus::Passed => "passed",
-            WaveStatus::Failed => "failed",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -2,6 +2,7 @@
 //! a *recheck* moves some users back, to learn whether the release is to blame.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_analysis::{Figures, Weight};
 use swell_values::{
     ids::{FlagName, ReleaseId, RolloutId, TaskId},
@@ -124,6 +125,8 @@ impl HoldCause {
 /// Why a recheck returns all users to the new release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ReturnCause {
     OldIsNoBetter,
     FailuresEnded,
@@ -132,18 +135,16 @@ pub enum ReturnCause {
 
 impl ReturnCause {
     /// The stable name.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::OldIsNoBetter => "old-is-no-better",
-            Self::FailuresEnded => "failures-ended",
-            Self::TooFewRequests => "too-few-requests",
-        }
+    pub fn name(&self) -> &'static str {
+        self.into()
     }
 }
 
 /// Why the watch may not send users to the old release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Obstacle {
     Irreversible,
     /// The judge only records its verdicts.
@@ -162,17 +163,8 @@ pub enum Obstacle {
 
 impl Obstacle {
     /// The stable name.
-    pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Irreversible => "irreversible",
-            Self::Shadow => "shadow",
-            Self::Task(_) => "task",
-            Self::RevokedSecret => "revoked-secret",
-            Self::NotWarm => "not-warm",
-            Self::NotDeployable => "not-deployable",
-            Self::Flag(_) => "flag",
-            Self::RechecksUsed => "rechecks-used",
-        }
+    pub fn name(&self) -> &'static str {
+        self.into()
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_values::{digest::Digest, event_seq::EventSeq, ids::ServerName};
 use utoipa::ToSchema;
 
@@ -57,6 +58,8 @@ pub struct ServerInfo {
 /// Stage of a server's membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ServerState {
     /// Receives the log, and does not count for the majority.
     Learner,
@@ -69,11 +72,7 @@ pub enum ServerState {
 impl ServerState {
     /// The stable name, as used in the API and in events.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Learner => "learner",
-            Self::Voter => "voter",
-            Self::Leaving => "leaving",
-        }
+        self.into()
     }
 }
 

@@ -3,12 +3,15 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_values::principal::Principal;
 use utoipa::ToSchema;
 
 /// State of a task's run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum TaskState {
     /// The run is waiting for a target, or for that target to fetch the release. Its command has
     /// not started.
@@ -24,15 +27,8 @@ pub enum TaskState {
 
 impl TaskState {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            TaskState::Queued => "queued",
-            TaskState::Running => "running",
-            TaskState::Unknown => "unknown",
-            TaskState::Succeeded => "succeeded",
-            TaskState::Failed => "failed",
-            TaskState::Canceled => "canceled",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 use swell_values::{
     ids::{EnvironmentName, IdError, PipelineName, TeamName},
     principal::is_user,
@@ -19,6 +20,8 @@ const GROUP_BYTES_MAX: usize = 256;
 /// A role on a team or a pipeline. Each role includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum TeamRole {
     /// Reads status, history, code and build logs.
     Viewer,
@@ -32,16 +35,11 @@ pub enum TeamRole {
 
 impl TeamRole {
     /// All roles, the lowest first.
-    pub const ALL: [Self; 4] = [Self::Viewer, Self::Developer, Self::Operator, Self::Owner];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.as_array().expect("same length");
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Developer => "developer",
-            Self::Operator => "operator",
-            Self::Owner => "owner",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

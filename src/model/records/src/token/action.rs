@@ -1,6 +1,7 @@
 //! The commands on tokens, and the command that records requests denied because of their token.
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_values::{digest::Digest, ids::TokenId, units::Millis};
 
 use super::Grant;
@@ -40,6 +41,8 @@ pub enum TokenAction {
 /// Reason why a request is denied because of its token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Denial {
     UnknownToken,
     TokenExpired,
@@ -67,20 +70,7 @@ pub enum Denial {
 
 impl Denial {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Denial::UnknownToken => "unknown-token",
-            Denial::TokenExpired => "token-expired",
-            Denial::TokenRevoked => "token-revoked",
-            Denial::TokenSuspended => "token-suspended",
-            Denial::AccessEnded => "access-ended",
-            Denial::TokenUsedUp => "token-used-up",
-            Denial::UnknownCertificate => "unknown-certificate",
-            Denial::CertificateExpired => "certificate-expired",
-            Denial::CertificateNeeded => "certificate-needed",
-            Denial::OtherGeneration => "other-generation",
-            Denial::BadSignature => "bad-signature",
-            Denial::Forbidden => "forbidden",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }

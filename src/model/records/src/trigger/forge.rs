@@ -1,6 +1,7 @@
 //! Forges that admins have registered, and how repository addresses are matched to them.
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 use swell_values::ids::{ForgeName, SecretName};
 
 use super::{PullRequest, Trigger};
@@ -17,6 +18,8 @@ pub const FORGES_MAX: usize = 32;
 /// The software that a forge runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Provider {
     Github,
     Gitlab,
@@ -29,27 +32,11 @@ pub enum Provider {
 
 impl Provider {
     /// All supported providers.
-    pub const ALL: [Self; 7] = [
-        Self::Github,
-        Self::Gitlab,
-        Self::Gitea,
-        Self::Forgejo,
-        Self::Gogs,
-        Self::BitbucketCloud,
-        Self::BitbucketDc,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.as_array().expect("same length");
 
     /// The stable name, as used in the URL paths of hooks.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Github => "github",
-            Self::Gitlab => "gitlab",
-            Self::Gitea => "gitea",
-            Self::Forgejo => "forgejo",
-            Self::Gogs => "gogs",
-            Self::BitbucketCloud => "bitbucket-cloud",
-            Self::BitbucketDc => "bitbucket-dc",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use swell_pipeline_file::{FILE_BYTES_MAX, PipelineFile};
 use swell_records::{
     build::{AttemptEnd, BuildAction, LossReason, PhaseRecord, facts::AttemptFacts},
@@ -118,6 +119,8 @@ pub struct ClaimedLayer {
 /// Kind of object that a runner uploads for an attempt. Each kind has its own size limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum UploadKind {
     Artifact,
     Manifest,
@@ -130,13 +133,7 @@ pub enum UploadKind {
 
 impl UploadKind {
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Artifact => "artifact",
-            Self::Manifest => "manifest",
-            Self::Tests => "tests",
-            Self::Log => "log",
-            Self::Layer => "layer",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }

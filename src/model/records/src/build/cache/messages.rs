@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 use swell_values::{
     digest::Digest,
     ids::{BuildId, EnvironmentName},
@@ -16,6 +17,8 @@ use crate::protection::Lineage;
 /// the bytes of objects. Every call is safe to repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum CacheCall {
     /// Sends a [`Lookup`], and gets an [`Offer`].
     Lookup,
@@ -35,14 +38,8 @@ impl CacheCall {
     pub const DIGESTS_MAX: usize = 16;
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Lookup => "lookup",
-            Self::Get => "get",
-            Self::Missing => "missing",
-            Self::Put => "put",
-            Self::Save => "save",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 
@@ -129,6 +126,8 @@ pub struct Reuse {
 /// The result of an attempt's lookup of one cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum CacheResult {
     /// A cache with the same key was found.
     Hit,
@@ -140,15 +139,11 @@ pub enum CacheResult {
 
 impl CacheResult {
     /// All results, in the order of their definition.
-    pub const ALL: [Self; 3] = [Self::Hit, Self::Fallback, Self::Miss];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.as_array().expect("same length");
 
     /// The stable name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Hit => "hit",
-            Self::Fallback => "fallback",
-            Self::Miss => "miss",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 
