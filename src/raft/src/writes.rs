@@ -78,6 +78,14 @@ impl Writer {
     /// Writes the commands, and returns their answers in order once this server has applied them.
     /// The caller must set a timeout.
     pub async fn write(&self, commands: Vec<Command>) -> Vec<WriteResult> {
+        // A request to the leader that gets no answer may still have put its entry into the log. To
+        // send the commands to the next leader as well could then apply them twice. So each round
+        // of this loop is tied to one term, and the next round begins only when this server has
+        // applied an entry of a later term without having seen ours. Terms never decrease along the
+        // log, so ours can no longer appear.
+        //
+        // The proof fails if this server installed a snapshot meanwhile, because our entry may be
+        // hidden in it. We then give up.
         let mut fenced = vec![None; commands.len()];
         let mut commands = Arc::new(commands);
         let mut ended_term = 0;
@@ -95,13 +103,8 @@ impl Writer {
                 run: self.clocks.run,
                 number: self.next_ticket.fetch_add(1, Ordering::Relaxed),
             };
-            match self
-                .attempt(
-                    leader,
-                    Attempt { term, entry: Commands { ticket, commands: Arc::clone(&commands) } },
-                )
-                .await
-            {
+            let entry = Commands { ticket, commands: Arc::clone(&commands) };
+            match self.attempt(leader, Attempt { term, entry }).await {
                 Fate::Applied(answers) => break answers,
                 Fate::Dropped if PlantedBug::ForwardOnce.is_on() => break Vec::new(),
                 Fate::Dropped => ended_term = term,
@@ -109,38 +112,54 @@ impl Writer {
             }
         };
 
+        // `answers` lacks the commands that were fenced, so the two lists are merged back into the
+        // caller's order. If we gave up, there are no answers. The caller is then told of a
+        // timeout, which means that the command may have been applied.
         let mut answers = answers.into_iter();
-        let answer = |fenced: Option<Rejection>| match fenced.map(Err).or_else(|| answers.next()) {
-            Some(answer) => answer.map_err(ProposeError::from),
-            None => Err(ProposeError::TimedOut),
+        let answer = |fenced: Option<Rejection>| {
+            if let Some(rejection) = fenced {
+                return Err(ProposeError::from(rejection));
+            }
+            match answers.next() {
+                Some(answer) => answer.map_err(ProposeError::from),
+                None => Err(ProposeError::TimedOut),
+            }
         };
         fenced.into_iter().map(answer).collect()
     }
 
     async fn attempt(&self, leader: u64, attempt: Attempt) -> Fate {
+        // The outcome comes from this server's own state machine, and never from the leader's
+        // reply. Every server computes the same answers, so a lost reply or a leader that dies
+        // after the commit costs nothing. We must expect the ticket before we send it, or the entry
+        // could be applied while nobody waits for it.
+        //
+        // Sending is repeated until the leader confirms that it has appended the entry. That is
+        // safe, because a leader takes each ticket once. For the same reason the confirmation may
+        // never come: if the first reply was lost, all repetitions are refused. So we wait for the
+        // fate all the while, and stop sending as soon as it is known.
         let mut fate = self.consensus.progress.expect(attempt.entry.ticket, attempt.term);
+        let send = || async { self.send(leader, attempt.clone()).await.then_some(()) };
         let fate = tokio::select! {
             biased;
             fate = &mut fate => fate,
-            () = retry(|| self.send(leader, attempt.clone())) => fate.await,
+            () = retry(send) => fate.await,
         };
         fate.unwrap_or(Fate::Unknown)
     }
 
-    /// Sends the attempt to `leader`. Returns `None` unless the leader is known to have appended
-    /// the entry.
-    async fn send(&self, leader: u64, attempt: Attempt) -> Option<()> {
+    /// Sends the attempt to `leader`. Returns whether the leader is known to have appended the
+    /// entry.
+    async fn send(&self, leader: u64, attempt: Attempt) -> bool {
         if leader == self.consensus.options.node_id {
-            return self.append(attempt).await.then_some(());
+            return self.append(attempt).await;
         }
         // The call runs in its own task, so that it is never dropped. The entry is often applied
         // here before the leader's answer arrives. Dropping the request would reset its stream, and
         // HTTP/2 treats many resets as an attack.
         let consensus = Arc::clone(&self.consensus);
-        tokio::spawn(async move { consensus.call(leader, &FORWARD, &attempt).await })
-            .await
-            .ok()??
-            .then_some(())
+        let call = tokio::spawn(async move { consensus.call(leader, &FORWARD, &attempt).await });
+        matches!(call.await, Ok(Some(true)))
     }
 
     fn stamp(&self, commands: &mut Arc<Vec<Command>>) {
@@ -184,6 +203,8 @@ impl Writer {
 /// rules would accept these commands until the new leader has begun its epoch. `fenced` has an
 /// empty slot for each of `commands`.
 fn fence(commands: &mut Vec<Command>, fenced: &mut [Option<Rejection>], now: Epoch) {
+    // `write` calls this once for each term, with the commands that are left. Their places in
+    // `fenced` are those that are still empty, in the same order.
     let mut places = fenced.iter_mut().filter(|place| place.is_none());
     commands.retain(|command| {
         let epoch = match &command.action {

@@ -356,8 +356,11 @@ impl HostedRepositories {
     ) -> Result<PathBuf, GitError> {
         let cache = self.cache(name);
         let git_dir = self.git_dir(name);
-        // Check before taking the lock, because the check takes a minute in a large repository.
-        // Other requests use the existing cache meanwhile.
+
+        // If git has reported missing objects, the cache is checked. That takes a minute in a large
+        // repository, so it happens before we take the turn, and other requests use the existing
+        // cache meanwhile. Only one request checks. It clears the flag before it begins, so that
+        // damage which is reported during the check causes another one.
         let mut check = None;
         if cache.suspect.load(Ordering::Relaxed)
             && let Ok(right) = cache.checking.try_acquire()
@@ -372,10 +375,15 @@ impl HostedRepositories {
                 after: TURN_TIMEOUT,
             });
         };
+
+        // After a push, many requests find the cache behind and queue for the turn. The first one
+        // does the work, and the others find it done.
         if check.is_none() && is_current(&cache, &git_dir, revision).await {
             return Ok(git_dir);
         }
 
+        // Read the state after taking the turn, so that it includes a push that was just accepted.
+        // With a state from before, we would move that push's refs back.
         cache.compare();
         // Read the state after taking the lock, so that it includes a push that was just accepted.
         let state = self
@@ -390,6 +398,10 @@ impl HostedRepositories {
             return Err(no_repository(name));
         };
 
+        // The check ran while others could change the cache, so what it missed may have arrived
+        // since. Now that nothing changes, we look for those objects again before we pay for a
+        // rebuild. The revision is recorded last: if a step fails, the cache does not count as
+        // current, and the next request tries again.
         let is_broken = match &check {
             Some((missing, _right)) => self.is_broken(&git_dir, missing).await,
             None => false,

@@ -255,6 +255,11 @@ fn due_events(
     gap_end: Option<EventSeq>,
 ) -> Result<Due, ArchiveError> {
     let cluster = Cluster::load(view)?;
+
+    // This server may lack the oldest events, for example after it installed a snapshot. Another
+    // server may still have them, and skipping them would lose them for good. So the first time,
+    // the gap is an error. The caller remembers where it ends, and waits while events are fetched
+    // from the other servers. Only if the same gap is still there is it skipped.
     let (start, page) = match events.range(cluster.events_archived_to, 1) {
         Err(EventsError::Gone { resume_after, .. }) if gap_end == Some(resume_after) => {
             (resume_after, events.range(resume_after, 1)?)
@@ -269,6 +274,10 @@ fn due_events(
     else {
         return Ok(Due::Nothing);
     };
+
+    // Each event has the hash of the one before it. After a gap, the chain cannot continue from the
+    // archive's head, so it begins anew at the oldest event that we have. The command records the
+    // loss, so that the break is not taken for tampering.
     let lost_up_to = (start != wanted.after).then_some(start);
     if lost_up_to.is_some() {
         tracing::warn!(after = %wanted.after, up_to = %start, "no server has these events, archiving those after them");
@@ -300,6 +309,9 @@ fn due_events(
         }
     }
 
+    // State lists the segments, so many small ones are a cost. Too few events wait for more, unless
+    // the segment is full. A segment that ends at a gap was returned above whatever its size,
+    // because it can never grow.
     if writer.count() < wanted.count_min && !writer.is_full() {
         return Ok(Due::Wait);
     }

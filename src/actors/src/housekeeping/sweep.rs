@@ -125,8 +125,13 @@ pub(crate) async fn sweep_unnamed(
         let stored = some_stored(&**content, after).await?;
         let Some(last) = stored.last().copied() else { return Ok(deleted) };
         after = Some(last);
-        // Read state after the listing, so that it includes every reference made before the content
-        // was listed.
+
+        // Content is stored first and referred to afterward, and nothing locks the store against
+        // the state. Two things keep the sweep from deleting what is needed. State is read after
+        // the listing, and through the leader, so it has every reference that was committed by
+        // then. An older view, such as that of a deposed leader, would show new content as garbage.
+        // And content whose reference is still on its way was stored or leased recently, so
+        // `delete_unused` spares it.
         let view = node.linearizable_view().await?;
         let read = move || {
             Ok::<_, TablesError>((
@@ -137,6 +142,11 @@ pub(crate) async fn sweep_unnamed(
         };
 
         let (unnamed, lists, indexes) = tokio::task::spawn_blocking(read).await??;
+
+        // Some objects are named only by another object: a segment by a list of the archive, and a
+        // chunk by the index of a cache. If such a list cannot be read, we do not know what it
+        // names, and must keep every object of that kind. Their first bytes tell the kinds apart.
+        // The other garbage is still deleted, so that one lost list does not let the store fill up.
         let segments = listed_segments(content, lists).await?;
         let knows_archive = segments.is_some();
         let mut listed = segments.unwrap_or_default();

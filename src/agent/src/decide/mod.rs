@@ -90,6 +90,15 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     let is_desired = |instance: &Instance| {
         instance.is_of(release) && release.services.contains_key(&instance.service)
     };
+
+    // The agent takes one step and asks again, so the order of these rules is their priority. They
+    // first put the instances that exist in order, and only then start new ones. The ports of a
+    // service have room for only two sets of instances, and an instance that is already healthy
+    // serves sooner than any that we could start.
+    //
+    // So an instance that is leaving, and is desired again, is taken back first. That is what makes
+    // an abort quick while the old instances are still draining. The warm instances follow, for the
+    // same reason.
     if let Some(instance) = view.leaving().find(|instance| returns(view, instance)) {
         let step = if view.is_switched_to(release) { Step::Admit } else { Step::Return };
         return Some(step(instance.id));
@@ -107,16 +116,18 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if let Some(instance) = view.staying().find(stale) {
         return Some(Step::Leave(instance.id));
     }
+
+    // A fault of a new instance must be recorded before anything else is started or switched. The
+    // servers learn from it that the release fails here, and its backoff keeps the rules below from
+    // trying again at once. Each run of an instance is reported only once, or this rule would match
+    // forever and starve the others.
     for instance in view.staying().filter(|instance| {
         matches!(instance.role, Role::New | Role::Joining) && is_desired(instance)
     }) {
         if let Some(fault) = fault(view, instance, alarm) {
-            if view
-                .journal
-                .attempt
-                .as_ref()
-                .is_none_or(|attempt| !attempt.reported_runs.contains(&instance.run))
-            {
+            let attempt = view.journal.attempt.as_ref();
+            let is_reported = attempt.is_some_and(|one| one.reported_runs.contains(&instance.run));
+            if !is_reported {
                 return Some(Step::Fail { id: instance.id, fault });
             }
             // The failure is already reported, and the instance stays because it started in place
@@ -143,6 +154,13 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
 
 /// Starts `release` as a whole, and switches to it.
 fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Option<Step> {
+    // A release replaces its predecessor in three stages: the services that can run beside their
+    // old instances start, then those that start in place, and then the target switches. A start in
+    // place interrupts the service, so it comes as late as possible. A release that cannot be
+    // fetched, is refused, or fails beside the old one then costs no downtime.
+    //
+    // The code asks for the stages from the last to the first, because it is called anew after each
+    // step, and must find the furthest one that is possible.
     let is_desired = |instance: &Instance| instance.is_of(release);
     let mut ready = |service: &ServiceName| {
         let instances = view.instances_of(release, service);
@@ -170,8 +188,12 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
         .iter()
         .all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
 
+    // This start comes before the check of the backoff, because the old instance is already gone,
+    // and nothing serves until the new one runs.
+    //
     // When an in-place instance fails, the instances that started beside leave, although they were
-    // already proven.
+    // already proven. They are then no longer ready, which must not hold up the other in-place
+    // services whose old instances are gone.
     let has_failed_in_place = view.has_failed(release)
         && view.staying().any(|instance| {
             instance.role == Role::New && is_desired(instance) && !starts_beside(&instance.settings)
@@ -185,12 +207,14 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
         return None;
     }
 
-    // Check the policy before anything is fetched, or stopped to make room.
+    // What follows begins new work. The policy is checked before anything is fetched, and files and
+    // secrets are fetched before anything is stopped to make room. In any other order, a target
+    // could stop a working instance for a successor that cannot start.
     if view.is_refused() {
         return Some(Step::Refuse);
     }
     if view.lacks_secrets || !view.has_files(release) {
-        return (!view.fetching).then_some(Step::Fetch);
+        return if view.fetching { None } else { Some(Step::Fetch) };
     }
 
     let beside = missing()

@@ -93,6 +93,15 @@ impl Attempt {
 
     /// Runs or adopts the command and returns its result. `None` if there is nothing to report.
     async fn carry_out(&self) -> Option<TaskExit> {
+        // The command may be a migration, which must not run twice, and this agent may have crashed
+        // at any line below. So the servers' record of the attempt decides, and not what this
+        // process remembers. The order is: prepare, have the start committed, launch. Preparing can
+        // be repeated. A crash after the commit leaves an attempt that counts as started, and is
+        // never launched again. At worst its outcome is unknown although it never ran, which is the
+        // safe way to be wrong.
+        //
+        // A restored cluster may not know that the attempt runs. Killing a migration halfway would
+        // do more harm than letting it end, so a command that still runs is watched to its end.
         let spec = match self.spec().await {
             Err(refused) if refused.is_forgotten() => {
                 let running = runtime::adopt(&self.folder.join("shim")).await.ok().flatten()?;
@@ -103,6 +112,9 @@ impl Attempt {
         let images = spec.release.images().flat_map(layers::names).collect();
         self.context.layers.keep(&format!("task/{}", self.key.folder_name()), images);
 
+        // What the task needs for itself is reserved even if it has started already, because a
+        // restarted agent has forgotten its reservations. A conflict can only refuse a task that
+        // has not started.
         let id = spec.release.deployment_id();
         let mut refused =
             self.context.exclusive.hold(&id, Some(self.key), &[], Some(&spec.release));
@@ -121,6 +133,8 @@ impl Attempt {
             return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
         }
 
+        // Fetching the release is retried for as long as the attempt is wanted. Nothing has run
+        // yet, so preparing can be dropped at any point without a report.
         let prepared = tokio::select! {
             prepared = self.prepare(&spec) => prepared,
             () = self.until_unwanted(false) => return None,
@@ -132,6 +146,9 @@ impl Attempt {
             }
         };
 
+        // The random number tells this worker's request from any other. A repetition after a lost
+        // answer has the same number and succeeds, while a second worker for the same attempt is
+        // refused.
         crash::point("agent::task_prepared");
         if call::<()>(&self.context, self.key, "start", &fastrand::u64(..)).await.is_err() {
             // The start may have been applied, its answer lost, and the attempt canceled before the

@@ -114,13 +114,24 @@ async fn pump<B: Body<Data = Bytes, Error = BoxError> + Unpin>(
     mut pace: Pace,
     client: &mpsc::Sender<Part>,
 ) -> Result<(), BodyError> {
+    // An application with few workers is blocked for as long as one of them writes to a slow
+    // client. So this loop reads from the instance as fast as it can, and keeps what the client has
+    // not taken. The backlog is a spool, followed by at most one part in memory. Nothing more is
+    // read while that part is there. A full spool therefore slows the instance down, and memory
+    // stays bounded.
     let mut source = Some(source);
     while source.is_some() || !backlog.is_empty() {
         if source.is_none() {
             hold.release();
         }
+
+        // Only a response that really keeps its instance waiting can be made to give way: the
+        // instance has more to send, and neither the spool nor the client takes it.
         let is_holding = source.is_some() && backlog.newest.is_some() && client.capacity() == 0;
 
+        // The order of the branches matters. The reasons to stop come first, so that a busy stream
+        // cannot starve them. Sending comes before reading, so that a client that keeps up never
+        // causes a spool.
         tokio::select! {
             biased;
             () = client.closed() => break,
@@ -133,6 +144,8 @@ async fn pump<B: Body<Data = Bytes, Error = BoxError> + Unpin>(
                 room.send(part);
             }
             part = next_part(&mut source), if backlog.newest.is_none() => {
+                // The client has been waiting for the instance. That time must not count against
+                // its pace, or a quiet stream of events would be cut off as too slow.
                 if backlog.is_empty() {
                     pace.restart(Instant::now());
                 }

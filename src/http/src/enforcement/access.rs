@@ -44,6 +44,12 @@ pub async fn guard(
     request: Request,
     next: Next,
 ) -> Response {
+    // An endpoint that nobody gave a rule is closed, so forgetting the rule cannot open it.
+    //
+    // The checks then go from the sender to the server: who asks, whether that sender is within its
+    // quota, and whether the server has a free slot. Slots are shared by all senders of a class. If
+    // they were taken first, requests with a wrong token, or one client over its quota, could
+    // occupy them and lock out everyone else. The body is not read until all checks have passed.
     let Some(rule) = app.rules.find(request.method(), matched.as_str()) else {
         return without_rule(request.method(), request.uri().path()).into_response();
     };
@@ -65,6 +71,8 @@ pub async fn guard(
         Err(problem) => return challenge(rule, problem),
     }
 
+    // A server that is cut off from the majority gets no updates. A client that waited for them
+    // here would take the silence for calm, so it is sent to another server.
     if rule.class.needs_majority() && !app.sessions.may_serve() {
         return no_majority().into_response();
     }
@@ -93,9 +101,11 @@ pub async fn guard(
         return within(app.options.request_timeout, next.run(request)).await;
     }
 
+    // A request costs the server something for longer than its handler runs. So the slot and the
+    // sender's share are released together, when the last of their holders is gone: the body of the
+    // response, or the WebSocket session or stream that took the slot from the request.
     let slot = slot.with(Arc::clone(&share));
     request.extensions_mut().insert(share);
-    // WebSocket sessions and streams keep the slot for as long as they last.
     request.extensions_mut().insert(slot.clone());
 
     let authenticated = Authenticated::begin(&app, rule, &request);

@@ -95,6 +95,15 @@ pub async fn oldest_first(
     let sealed_up_to = app.read(|view| Ok(archive::sealed_up_to(view)?)).await?;
     // Without a position, a page begins with the oldest event of all.
     let mut cursor = after.unwrap_or_default();
+
+    // Old events are in the archive, and newer ones in this server's event store. A page comes from
+    // only one of the two. A page from the archive therefore always has a cursor, even if it is
+    // empty, and the client crosses into the event store by following it.
+    //
+    // The cursor says how far we have read, and not what we have returned. Filters and the caller's
+    // rights may hide any number of events, and a cursor at the last visible one would read the
+    // hidden ones again and again. Only if the limit cuts off events that the caller wants does the
+    // cursor stay at the last one returned.
     if cursor < sealed_up_to {
         let indexed = selection.index();
         let decoded_max = if matches!(indexed, Wanted::All) { DECODED_MAX } else { limit };
@@ -117,6 +126,9 @@ pub async fn oldest_first(
 
     let reader = app.clone();
     app.read(move |view| {
+        // An index finds the events of one subject, or the audited ones, without reading the
+        // others. The remaining filters apply afterward, so whether more may follow depends on the
+        // count before they apply.
         let indexed = match selection.index() {
             Wanted::Audited => Some(read_audited(&events, cursor, limit)?),
             Wanted::About(subject) => Some(read_subject(&events, subject, cursor, limit)?),
@@ -137,6 +149,9 @@ pub async fn oldest_first(
             }));
         }
 
+        // Without an index, every event must be decoded to be tested. A filter that matches almost
+        // nothing would read the whole log in one request. So the work is bounded, and the client
+        // gets a short page with a cursor.
         let mut items = Vec::new();
         let mut decoded = 0;
         loop {
@@ -154,7 +169,8 @@ pub async fn oldest_first(
                 }
             }
             if is_last || items.len() >= limit || decoded >= DECODED_MAX {
-                let next = (!is_last && cursor < events.last()).then(|| cursor.to_string());
+                let has_more = !is_last && cursor < events.last();
+                let next = has_more.then(|| cursor.to_string());
                 return Ok(Json(Page { items, next, as_of: view.applied() }));
             }
         }

@@ -60,6 +60,13 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
         is_enough: impl Fn(&V, u64) -> bool,
         decide: impl FnOnce() -> Result<V, E>,
     ) -> Result<Arc<V>, E> {
+        // When state changes, every open dashboard asks for the same result at once. Only the first
+        // thread computes it. The others take the previous result if that is enough for them, and
+        // otherwise wait.
+        //
+        // A thread that wakes must check everything again. The computation may have failed, or may
+        // have used an older state than this thread needs, and the slot may have been evicted. It
+        // then computes the result itself.
         let mut answers = self.lock();
         loop {
             let slot =
@@ -80,6 +87,9 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
             self.decided.wait(&mut answers);
         }
 
+        // One lock covers all keys, so it is not held while computing. `is_deciding` stands in for
+        // it, and the guard clears that flag on every way out. Otherwise an error or a panic in
+        // `decide` would leave the others waiting forever.
         drop(answers);
         let deciding = Deciding { memo: self, key: key.clone() };
         let began = Instant::now();
@@ -96,6 +106,8 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
             slot.latest = Some(latest);
         }
 
+        // A slot whose result is being computed is never evicted. With its flag gone, a second
+        // thread would begin the same work.
         while answers.len() > self.kept_max {
             let oldest = answers
                 .iter()

@@ -14,7 +14,7 @@ use swell_records::{
 };
 use swell_values::ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName};
 
-/// The most instances that an HTTP gate sends requests to.
+/// The most targets that an HTTP gate sends requests to.
 const CHECKED_MAX: usize = 20;
 
 /// The target `index` with those of its instances of `pipeline` in `environment` that pass their
@@ -37,35 +37,48 @@ pub fn answering_on<T: ReadTables>(
 
 /// The addresses of the new instances of `service` that an HTTP gate checks, which are a sample
 /// from the current wave. `release` must be the rollout's release.
-pub fn checked<T: ReadTables>(
+pub fn addresses_to_check<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
     release: &Release,
     service: &ServiceName,
 ) -> Result<Vec<SocketAddr>, TablesError> {
-    let settings = release.file.service.get(service);
-    let port = settings.and_then(|service| service.traffic_port());
+    let Some(settings) = release.file.service.get(service) else { return Ok(Vec::new()) };
+    let Some(port_name) = settings.traffic_port() else { return Ok(Vec::new()) };
+
+    // A target counts as healthy for the release as a whole, even if this service is placed
+    // elsewhere. Such targets must go before the sample is taken. Otherwise they could fill it, and
+    // the gate would find no instance.
     let mut healthy = rollout.sets.healthy.clone();
-    if let Some((settings, deployment)) = settings
-        .zip(tables.get::<Deployment>(&deployment_key(&rollout.environment, &rollout.pipeline))?)
-    {
+    let deployment = deployment_key(&rollout.environment, &rollout.pipeline);
+    if let Some(deployment) = tables.get::<Deployment>(&deployment)? {
         healthy = deployment.placement.running(service, settings, &healthy).targets();
     }
 
+    // The gate judges what the current wave has changed, since earlier waves have passed it
+    // already. But a wave may have no healthy target with this service. The instances of the other
+    // waves then stand in, because they run the same release.
     let of_wave = rollout.wave_targets(&healthy);
+    let candidates = if of_wave.is_empty() { healthy } else { of_wave };
+
     let mut addresses = Vec::new();
-    for index in if of_wave.is_empty() { &healthy } else { &of_wave }.iter().take(CHECKED_MAX) {
+    for index in candidates.iter().take(CHECKED_MAX) {
         let Some((target, instances)) =
             answering_on(tables, &rollout.pipeline, &rollout.environment, index)?
         else {
             continue;
         };
-        let new = instances
-            .iter()
-            .filter(|instance| instance.release == release.id && instance.service == *service);
-        addresses.extend(new.filter_map(|instance| {
-            Some(SocketAddr::new(target.info.address, *instance.ports.get(port?)?))
-        }));
+
+        // The old release may still answer on the same target, and must not pass the gate for the
+        // new one.
+        for instance in instances {
+            if instance.release == release.id
+                && instance.service == *service
+                && let Some(port) = instance.ports.get(port_name)
+            {
+                addresses.push(SocketAddr::new(target.info.address, *port));
+            }
+        }
     }
     Ok(addresses)
 }

@@ -198,14 +198,26 @@ impl<'a> Supervisor<'a> {
     /// exited or the stop timeout has passed.
     fn watch(&mut self, signals: &SignalFd) -> Outcome {
         loop {
+            // Signals only wake this loop. Several exits may arrive as one SIGCHLD, so each round
+            // asks the kernel which children have ended, and derives everything else from the
+            // deadlines.
+            //
+            // Normally the command's exit ends the watch, and the caller kills what is left. After
+            // a stop signal that would be too early. The command is often a shell script that exits
+            // at once, while the server that it started is still finishing its requests. Such
+            // orphans get the rest of the stop timeout.
+            //
+            // In a process namespace, orphans go to its first process, which is itself our child
+            // and never exits. There `has_children` says nothing, and `signal_children` has to look
+            // for them.
             let has_children = self.collect_ended();
             let now = Instant::now();
-            let waits = has_children
+            let waits_for_orphans = has_children
                 && self.stopped
                 && self.stops_orphans()
                 && self.kill_at.is_some_and(|at| now < at)
                 && (self.init.is_none() || !self.reaped || self.signal_children());
-            if let Some(outcome) = self.ended.take_if(|_| !waits) {
+            if !waits_for_orphans && let Some(outcome) = self.ended.take() {
                 return outcome;
             }
 
@@ -226,6 +238,9 @@ impl<'a> Supervisor<'a> {
                 continue;
             }
 
+            // Sleep until the nearest deadline. A time limit that has passed is left out, or the
+            // loop would spin. The exit of an orphan in a namespace sends us no signal, so once the
+            // command is gone we poll.
             let limit = if self.timed_out { None } else { self.time_limit_at };
             let orphans_at = self.reaped.then(|| now + ORPHANS_EVERY);
             let wake_at =

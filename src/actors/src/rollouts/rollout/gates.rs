@@ -108,8 +108,12 @@ impl Provider<'_> {
             service: service.clone(),
         };
         let host = release.file.service[service].health.host_of(&key);
-        let instances =
-            instances::checked(&self.context.node.view(), self.rollout, release, service)?;
+        let instances = instances::addresses_to_check(
+            &self.context.node.view(),
+            self.rollout,
+            release,
+            service,
+        )?;
         Ok(Box::pin(check(self.client(), instances, host, path.to_owned(), self.latest)))
     }
 

@@ -36,8 +36,12 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
     let mut tried: Vec<SocketAddr> = Vec::new();
     service.budget.earn();
 
-    // Use the current table. It may have changed while the body was read, or since the last
-    // attempt.
+    // Each choice uses the current table, which may have changed while the body was read, or since
+    // the last attempt. A service whose instance is being replaced in place has none for a moment.
+    // The request waits out that gap, so that its user sees a slow answer instead of an error.
+    //
+    // The tally keeps this first assignment through all retries. The judge must see one request of
+    // one user, however many attempts it takes.
     let (mut assignment, mut instance) =
         proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, &tried);
     if instance.is_none() && proxy.table.wait_out_gap(service, proxy.limits.restart_timeout).await {
@@ -55,6 +59,9 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
         let sent = proxy.upstream.send(&candidate.endpoint, outgoing, &mut tally, now).await;
         let candidate = exchange.instance.insert(candidate);
 
+        // Any answer ends the attempts, even a 500: the application has seen the request, and its
+        // answer belongs to the user. The exception is a switch of protocols that the client did
+        // not ask for, which we cannot pass on.
         let failure = match sent {
             Ok(response)
                 if response.status() == StatusCode::SWITCHING_PROTOCOLS
@@ -69,6 +76,8 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
             Err(failure) => failure,
         };
 
+        // The failure is counted before we retry. A retry that succeeds hides the failure from the
+        // user, but must not hide it from the judge or from the ejection of instances.
         drop(in_flight);
         count_failure(service, candidate, failure, outgoing.is_grpc, &mut tally);
         let address = candidate.endpoint.address;
@@ -82,6 +91,10 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
             "attempt failed"
         );
 
+        // A retry must be safe: the whole body is still there, and the request either was never
+        // sent or is idempotent. It must also fit into the service's budget, or retries would
+        // multiply the load of a service that is already failing. The budget is asked last, because
+        // asking spends it.
         let may_retry = tried.len() < proxy.limits.attempts_max
             && retry::may_retry(failure, &outgoing.method, outgoing.body.left())
             && service.budget.spend(now_ms());

@@ -77,6 +77,14 @@ pub fn decide_entry<T: ReadTables>(
     entry: &ArchiveEntry,
     now: Timestamp,
 ) -> Result<EntryDecision, TablesError> {
+    // An entry only says when to look at a record again. Since it was written, the record may have
+    // come into use, or its pipeline's retention may have grown. Rules cannot read the archive, so
+    // a record must stay in state for as long as a rule may look it up. That is why everything is
+    // decided anew here, and why it is decided twice: by the archiver before it writes a segment,
+    // and again when its command is applied.
+    //
+    // Builds and rollouts have no count of their uses, so nothing tells us when the last reference
+    // goes. They are postponed, and looked at again a day later.
     let later = now.plus(POSTPONED_FOR);
     match &entry.what {
         Archivable::Build(id) => {
@@ -116,6 +124,8 @@ pub fn decide_entry<T: ReadTables>(
             }
         }
         Archivable::Release(id) => {
+            // The uses of a release are recorded, and the end of the last one writes a new entry.
+            // So this entry can go, and a release that runs for years is not looked at every day.
             if tables.get::<ReleaseUse>(&release_key(id))?.is_some() {
                 return Ok(EntryDecision::Drop);
             }

@@ -144,6 +144,13 @@ impl SchedulerInput {
     /// need a search of the runners: those that are assigned, reserve resources, avoid a runner,
     /// suit no runner, or are the first to wait with their labels and size.
     pub fn schedule(&self) -> Schedule {
+        // Each pipeline has its own queue, and the queues are ordered by whose turn it is. The loop
+        // takes one build from the first queue, and then sorts that queue in again. An assignment
+        // changes the pipeline's turn, so one sorted list of all builds would not do: a pipeline
+        // that queued a hundred builds would take every runner.
+        //
+        // A build that has to wait does not stop the loop. A smaller one behind it may fit, and
+        // every build needs its reason for waiting.
         let mut free = self.runners.clone();
         let mut schedule = Schedule::default();
         let mut ahead = 0;
@@ -161,8 +168,11 @@ impl SchedulerInput {
             let Some((priority, queued)) = waiting.builds.pop_front() else { continue };
             let pipeline = waiting.pipeline;
             let running = waiting.running;
-            // Without a reservation, smaller builds could take all freed resources and starve this
-            // one.
+
+            // Letting smaller builds pass has a price: they could take all resources as these
+            // become free, and starve a large build. So a hotfix or an overdue build claims what is
+            // free on its best runner, although that is not enough yet. Each pipeline gets one such
+            // claim, or its backlog would keep all runners idle.
             let reserves =
                 !waiting.has_reserved && (priority == Priority::Hotfix || self.is_overdue(queued));
             let labels = &pipeline.scheduling.runner_labels;
@@ -201,6 +211,11 @@ impl SchedulerInput {
                         waiting.has_reserved |= reserves;
                         ahead += 1;
                     }
+
+                    // The demand tells a pool how many runners to start. More runners would not
+                    // help a build that its pipeline's concurrency holds back. Later builds of the
+                    // pipeline may still be assigned, so the demand is cut once more at the end of
+                    // its queue.
                     if running + (waiting.demand.len() as u32) < pipeline.concurrency {
                         waiting.demand.push((pipeline.name.clone(), needed));
                     }
@@ -286,6 +301,11 @@ fn place(
     let suits = |runner: &Runner| {
         runner.resources.holds(asked) && pipeline.scheduling.selects(&runner.labels)
     };
+
+    // A runner that lost this build may be broken, or the build may have brought it down. At first
+    // such a runner only ranks lower. After repeated losses the build waits for a runner that it
+    // has not tried, so that one bad runner cannot use up all of its attempts. If no other runner
+    // suits, it tries the same ones again instead of waiting forever.
     let has_lost = |runner: &Runner| queued.lost_by.contains(&runner.name);
     let needs_untried = queued.lost_by.len() >= LOSSES_BEFORE_WAITING
         && free.iter().any(|capacity| suits(&capacity.runner) && !has_lost(&capacity.runner));
@@ -308,6 +328,9 @@ fn place(
             }
         });
 
+    // The best runner need not have room now. A scheduled or verification build prefers a busy
+    // runner to one that it should avoid, and a reservation is made on a runner without room. A
+    // runner for a single build has nothing left once it has that build, however large it is.
     let Some(best) = best else { return Err(why_none_suits(free, pipeline, queued.resources)) };
     let fits = best.left.holds(asked);
     if fits || reserves {
@@ -321,6 +344,9 @@ fn place(
     if fits {
         return Ok(best.runner.name.clone());
     }
+
+    // The build waits. If a suitable runner has room all the same, "the runners are busy" would be
+    // a lie, so the reason says why that runner was passed over.
     let idle = free.iter().filter(|capacity| suits(&capacity.runner) && capacity.left.holds(asked));
     Err(match idle.max_by_key(|capacity| is_candidate(&capacity.runner)) {
         None => BuildWait::Busy { ahead },

@@ -39,25 +39,34 @@ pub fn due_step<T: ReadTables>(
 ) -> Result<Option<Step>, TablesError> {
     let own: RoaringBitmap = run.target_index().into_iter().collect();
     Ok(match run.state {
+        // A queued run has not started anywhere, because an agent launches the command only after
+        // the start is committed. So the run can move to another target as soon as its own
+        // disconnects. A migration behind an earlier one does nothing at all, since two must never
+        // overlap.
         TaskState::Queued if earlier_migration(tables, run)?.is_none() => {
-            let target = if connected_of(tables, &own)?.is_empty() {
-                choose_target(tables, run)?
+            if connected_of(tables, &own)?.is_empty()
+                && let Some(target) = choose_target(tables, run)?
+            {
+                Some(Step::Assign(target))
+            } else if now.since(run.queued_at) > STARTED_WITHIN {
+                let why = format!("no target was ready within {STARTED_WITHIN}");
+                Some(Step::End(TaskExit::NotStarted(why)))
             } else {
                 None
-            };
-            let failure = || {
-                Step::End(TaskExit::NotStarted(format!(
-                    "no target was ready within {STARTED_WITHIN}"
-                )))
-            };
-            target
-                .map(Step::Assign)
-                .or_else(|| (now.since(run.queued_at) > STARTED_WITHIN).then(failure))
+            }
         }
-        TaskState::Running => (is_removed(tables, run)? || !lost_of(tables, &own)?.is_empty())
-            .then_some(Step::End(TaskExit::TargetLost)),
-        // The shim ends the command at its timeout, with or without an agent. A target that has
-        // reconnected reports the outcome itself.
+
+        // A started run cannot move. Its command keeps running without the servers, so a mere
+        // disconnection changes nothing. Even the loss of the target only makes the outcome
+        // unknown.
+        TaskState::Running if is_removed(tables, run)? || !lost_of(tables, &own)?.is_empty() => {
+            Some(Step::End(TaskExit::TargetLost))
+        }
+
+        // Ending this attempt may let another begin, so we wait until the command cannot be running
+        // any more. The shim ends it at its timeout, with or without an agent. `is_given_up` has
+        // the cases that need not wait so long. A target that has reconnected reports the outcome
+        // itself.
         TaskState::Unknown
             if run.exit == Some(TaskExit::TargetLost) && connected_of(tables, &own)?.is_empty() =>
         {
@@ -70,7 +79,7 @@ pub fn due_step<T: ReadTables>(
             let needs_person = !run.settings.idempotent
                 && run.rollout().is_some()
                 && (run.is_migration() || !run.is_stopping);
-            (is_over && !needs_person).then_some(Step::End(TaskExit::Vanished))
+            if is_over && !needs_person { Some(Step::End(TaskExit::Vanished)) } else { None }
         }
         _ => None,
     })

@@ -36,7 +36,7 @@ pub fn task_spec<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<TaskSpec, R
 
     let rollout = run.rollout().map(|id| Rollout::load(tables, id)).transpose()?.flatten();
     if let Some((rollout, service)) = rollout.zip(release.file.service_of_task(&run.settings)) {
-        let addresses = instances::checked(tables, &rollout, &release, service)?;
+        let addresses = instances::addresses_to_check(tables, &rollout, &release, service)?;
         settings.env.extend(
             addresses.first().map(|address| ("SWELL_URL".to_owned(), format!("http://{address}"))),
         );

@@ -174,6 +174,13 @@ pub(super) fn conclude(
     elapsed: Millis,
     reading: &TrafficReading,
 ) -> Option<Conclusion> {
+    // Bad news counts at once, and good news only when it is complete. Every second of a bad
+    // release hurts users, and a gateway that has not reported cannot undo the failures that the
+    // others saw. So all reasons to fail or to pause come first, whatever the time and whoever is
+    // silent.
+    //
+    // The fuse is the first of them. It does not belong to the judge, so it also counts after the
+    // analysis has passed, and in shadow mode.
     if let Some(fuse) = reading.traffic.fuse.as_ref()
         && split.has_fuse
     {
@@ -197,6 +204,10 @@ pub(super) fn conclude(
         return concluded(Verdict::Suspect);
     }
 
+    // From here on the release may pass, which needs every gateway: the silent one may be the one
+    // whose users see the failures. A short silence only delays the verdict. A long one pauses the
+    // rollout and names the gateways. If we kept waiting, they would be declared lost, and the
+    // release would pass without their reports.
     if reading.silent.iter().any(|(_, silence)| *silence >= GATEWAY_SILENCE_MAX) {
         let names =
             reading.silent.iter().take(SAMPLE_NAMES_MAX).map(|(name, _)| name.clone()).collect();
@@ -207,7 +218,8 @@ pub(super) fn conclude(
     }
 
     // If any gateway measures for this bake, the bake counts from the time at which the gateways
-    // applied the weight.
+    // applied the weight. The time before that says nothing about the release under this share of
+    // users.
     let watched = if reading.traffic.watched > Millis(0) {
         reading.traffic.watched.min(elapsed)
     } else {
@@ -217,7 +229,9 @@ pub(super) fn conclude(
         return None;
     }
 
-    // A judge in shadow mode does not delay a rollout.
+    // The bake is over, but more time may still change the result of some service, even if that is
+    // not the most significant one. The overtime is bounded, so that a quiet site gets a verdict
+    // too. A judge in shadow mode does not delay a rollout.
     let end =
         if analysis.mode == AnalysisMode::Shadow { bake } else { Millis(bake.0 + OVERTIME.0) };
     if watched < end && results.iter().any(|result| needs_overtime(result, analysis, watched, end))
@@ -225,6 +239,9 @@ pub(super) fn conclude(
         return None;
     }
 
+    // No more evidence will come. A suspicion that was never proven pauses the rollout for a
+    // person, except under the threshold judge, for which exceeding a limit is the proof. If there
+    // was too little to see, the pipeline file decides whether that passes.
     concluded(match first.assessment.finding {
         Finding::Suspect(Symptom::Errors | Symptom::Latency)
             if analysis.judge == Judge::Threshold =>

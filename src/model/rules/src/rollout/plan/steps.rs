@@ -24,13 +24,18 @@ const FIRST_WEIGHT_MAX: Weight = Weight(50_000);
 pub fn set_steps(plan: &mut Plan, input: &PlanInput, deploy: &Deploy, settings: &Settings) {
     let is_split = settings.unsplit.is_none();
     let bakes = settings.bake > Millis(0);
-    let checks = checks(deploy, settings);
+    let checks = checks_of_bake(deploy, settings);
     let idle_checks: Vec<Gate> =
         checks.iter().copied().filter(|gate| is_split && matches!(gate, Gate::Http(_))).collect();
     let mut waves_left = plan.waves.len();
     // A worker is judged by its processes, which needs one bake.
     let is_lone_worker_wave = settings.unsplit == Some(Unsplit::NoHttp) && waves_left == 1;
 
+    // Each region goes through all waves of the pipeline file, and begins again without traffic.
+    // The plan has only the waves that add a target: with two hosts, waves of 10%, 50% and 100%
+    // become two. But the file's waves also raise the traffic, and a small fleet needs those stages
+    // as much as a large one. So this loop follows the file's waves. One that adds targets begins
+    // the steps of the plan's next wave, and any other can only add a bake to them.
     for waves in plan.waves.chunk_by_mut(|one, next| one.region == next.region) {
         let count: u32 = waves.iter().map(|wave| wave.targets.len() as u32).sum();
         let mut of_waves: Vec<Vec<Step>> = Vec::new();
@@ -41,26 +46,26 @@ pub fn set_steps(plan: &mut Plan, input: &PlanInput, deploy: &Deploy, settings: 
             if adds_targets {
                 changed = bound;
                 waves_left = waves_left.saturating_sub(1);
+
+                // Both steps keep the weight of the wave before. The share of users rises only once
+                // the new instances are healthy, and have passed the HTTP gates.
                 let converge = Step { gate: Gate::Convergence, checks: Vec::new(), weight };
-                let check = Step { gate: Gate::Check, checks: idle_checks.clone(), weight };
-                of_waves.push(
-                    [converge]
-                        .into_iter()
-                        .chain((!idle_checks.is_empty()).then_some(check))
-                        .collect(),
-                );
+                let mut steps = vec![converge];
+                if !idle_checks.is_empty() {
+                    steps.push(Step { gate: Gate::Check, checks: idle_checks.clone(), weight });
+                }
+                of_waves.push(steps);
             }
 
             let before = weight;
             if is_split {
-                weight = weight.max(traffic(
-                    input,
-                    deploy,
-                    place,
-                    Weight::of(changed.into(), count.into()),
-                ));
+                let changed_share = Weight::of(changed.into(), count.into());
+                weight = weight.max(weight_of_wave(input, deploy, place, changed_share));
             }
 
+            // A bake without checks only protects the waves that follow, so the last wave does
+            // without it. A wave that adds neither targets nor traffic would repeat the bake before
+            // it.
             let is_watched = !checks.is_empty() || bakes && (waves_left > 0 || is_lone_worker_wave);
             if is_watched
                 && (adds_targets || bakes && weight > before)
@@ -93,27 +98,40 @@ pub fn set_steps(plan: &mut Plan, input: &PlanInput, deploy: &Deploy, settings: 
 }
 
 /// The gates that run during every bake.
-fn checks(deploy: &Deploy, settings: &Settings) -> Vec<Gate> {
+fn checks_of_bake(deploy: &Deploy, settings: &Settings) -> Vec<Gate> {
+    // A rollback goes to a release that was judged before. Gates would only keep users longer on
+    // the release that they are fleeing from.
     if settings.unsplit == Some(Unsplit::Rollback) {
         return Vec::new();
     }
+
+    // The judge and the gates with `compare` hold the new release against the old one, at the same
+    // time and under the same conditions. That needs a split of the traffic, so they are left out
+    // without one. The other gates look at the new release alone.
+    //
+    // A gate is known by its place in the pipeline file. The gates are therefore numbered before
+    // any is left out.
     let is_split = settings.unsplit.is_none();
-    let of_file = (0..).zip(&deploy.gates).filter(|(_, gate)| is_split || gate.compare.is_none());
-    let of_file = of_file.map(|(place, gate)| match gate.check() {
-        GateCheck::Http { .. } => Gate::Http(place),
-        GateCheck::Bound { .. } | GateCheck::Comparison(_) => Gate::Prometheus(place),
-        GateCheck::Command(_) => Gate::Command(place),
-    });
-    (is_split && settings.bake > Millis(0))
-        .then_some(Gate::Analysis)
-        .into_iter()
-        .chain(of_file)
-        .collect()
+    let mut checks = Vec::new();
+    if is_split && settings.bake > Millis(0) {
+        checks.push(Gate::Analysis);
+    }
+    for (place, gate) in (0..).zip(&deploy.gates) {
+        if gate.compare.is_some() && !is_split {
+            continue;
+        }
+        checks.push(match gate.check() {
+            GateCheck::Http { .. } => Gate::Http(place),
+            GateCheck::Bound { .. } | GateCheck::Comparison(_) => Gate::Prometheus(place),
+            GateCheck::Command(_) => Gate::Command(place),
+        });
+    }
+    checks
 }
 
 /// The new release's share of traffic in the wave at index `place` of `input`. `changed` is the
 /// share of targets that run the new release after that wave.
-fn traffic(input: &PlanInput, deploy: &Deploy, place: usize, changed: Weight) -> Weight {
+fn weight_of_wave(input: &PlanInput, deploy: &Deploy, place: usize, changed: Weight) -> Weight {
     if input.strategy == Strategy::BlueGreen {
         return Weight::ALL;
     }

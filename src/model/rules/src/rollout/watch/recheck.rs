@@ -95,6 +95,14 @@ impl Look<'_> {
     fn at_a_tenth(&self) -> Option<WatchStep> {
         let new = self.new_rate();
         let old = self.old_rate();
+
+        // The old release has a tenth of the users and the new one the rest, so this stage cannot
+        // blame the new release: the old one may do better only because it has less to do. It can
+        // only end the recheck, or lead on to a fair comparison at half.
+        //
+        // An old release without failures means little after a handful of requests. It counts as
+        // tried once it would have failed several of them, if it were like the new one. Signs
+        // against the new release are followed at once, because users are failing meanwhile.
         let is_old_tried = new.share() * old.requests as f64 >= EXPECTED_FAILURES_MIN;
         let is_old_better = self.comparison.is_new_worse() || is_old_tried && old.errors == 0;
         if is_old_better || self.has_broken_route() {
@@ -102,10 +110,16 @@ impl Look<'_> {
             let is_stalled = new.share() > 0.8 && self.may_have_queue();
             return Some(if is_stalled { WatchStep::Relieve } else { WatchStep::Widen(new) });
         }
+
+        // Users are split, and not requests. With few users, a tenth may be nobody, and waiting
+        // would not change that.
         let has_too_few_users = old.requests == 0 && new.errors >= REQUESTS_MIN;
         if has_too_few_users {
             return Some(WatchStep::Widen(new));
         }
+
+        // All that follows may acquit the new release, and so needs time. A request that hangs
+        // counts as failed only after some seconds, and until then the release looks fine.
         if self.elapsed < ROUND_MIN {
             return None;
         }
@@ -124,10 +138,17 @@ impl Look<'_> {
             );
         }
 
+        // If both releases fail, the cause is something that they share, such as a database, and
+        // going back would not help. What is still unclear at the end of the round is settled at
+        // half.
         if self.does_old_fail_too() {
-            return (is_old_tried || is_late).then(|| self.returning(ReturnCause::OldIsNoBetter));
+            if is_old_tried || is_late {
+                return Some(self.returning(ReturnCause::OldIsNoBetter));
+            }
+        } else if is_late || self.is_new_slower() {
+            return Some(WatchStep::Widen(new));
         }
-        (is_late || self.is_new_slower()).then_some(WatchStep::Widen(new))
+        None
     }
 
     /// A release that recovers is compared at half, now without its queue. One that stays worse
