@@ -202,10 +202,8 @@ async fn a_container_compiles_and_runs_a_program() {
 
     let record = place.run(&spec).await;
     assert_eq!(record.outcome, Outcome::Exited(3), "{}", place.printed(Stream::Stderr));
-    assert_eq!(
-        (place.stdout().as_str(), place.printed(Stream::Stderr).as_str()),
-        ("hello\n", "oops\n")
-    );
+    assert_eq!(place.stdout().as_str(), "hello\n");
+    assert_eq!(place.printed(Stream::Stderr).as_str(), "oops\n");
     assert!(
         record.memory_peak_bytes.unwrap() > 1 << 20 && record.cpu_time.unwrap().0 > 0,
         "{record:?}"
@@ -220,7 +218,8 @@ async fn container_opens_its_output_by_name() {
     let place = Place::new();
     let record = place.run(&place.container("echo a > /dev/stdout && echo b > /dev/stderr")).await;
     assert_eq!(record.outcome, Outcome::Exited(0), "{}", place.printed(Stream::Stderr));
-    assert_eq!((place.stdout().as_str(), place.printed(Stream::Stderr).as_str()), ("a\n", "b\n"));
+    assert_eq!(place.stdout().as_str(), "a\n");
+    assert_eq!(place.printed(Stream::Stderr).as_str(), "b\n");
 }
 
 #[tokio::test]
@@ -285,7 +284,8 @@ async fn a_polite_stop_lets_the_command_finish_and_a_deaf_one_is_killed() {
         place.wait_for("up").await;
         shim.stop().unwrap();
         let record = shim.wait().await.unwrap().unwrap();
-        assert_eq!((record.outcome, record.stopped), (Outcome::Exited(7), true), "{kind}");
+        assert_eq!(record.outcome, Outcome::Exited(7), "{kind}");
+        assert!(record.stopped, "{kind}");
         assert_eq!(place.stdout(), "up\nbye\n", "{kind}");
         shim.stop().unwrap();
     }
@@ -298,10 +298,9 @@ async fn a_polite_stop_lets_the_command_finish_and_a_deaf_one_is_killed() {
     shim.stop().unwrap();
 
     let record = shim.wait().await.unwrap().unwrap();
-    assert_eq!(
-        (record.outcome, record.stopped, record.timed_out),
-        (Outcome::Signaled(9), true, false)
-    );
+    assert_eq!(record.outcome, Outcome::Signaled(9));
+    assert!(record.stopped);
+    assert!(!record.timed_out);
 }
 
 #[tokio::test]
@@ -324,7 +323,8 @@ async fn a_kill_is_immediate() {
     place.wait_for("up").await;
     shim.kill().unwrap();
     let record = shim.wait().await.unwrap().unwrap();
-    assert_eq!((record.outcome, record.stopped), (Outcome::Signaled(9), true));
+    assert_eq!(record.outcome, Outcome::Signaled(9));
+    assert!(record.stopped);
     place.assert_nothing_left();
 }
 
@@ -530,7 +530,8 @@ async fn an_instance_runs_as_its_user_within_its_limits() {
         let quota =
             fs::read_to_string(format!("/sys/fs/cgroup/cpu{}/cpu.cfs_quota_us", place.cgroup))
                 .unwrap();
-        assert_eq!((pids.trim(), quota.trim()), ("20", "50000"));
+        assert_eq!(pids.trim(), "20");
+        assert_eq!(quota.trim(), "50000");
     }
 
     let adopted = runtime::adopt(&place.dir()).await.unwrap().unwrap();
@@ -624,7 +625,8 @@ async fn endless_output_is_bounded_and_counted() {
     let mut spec = place.container("head -c 3000000 /dev/zero | tr '\\0' x");
     spec.output = OutputPolicy::Head { limit_bytes: 1_000_000 };
     let record = place.run(&spec).await;
-    assert_eq!((record.outcome, record.output_bytes), (Outcome::Exited(0), 3_000_000));
+    assert_eq!(record.outcome, Outcome::Exited(0));
+    assert_eq!(record.output_bytes, 3_000_000);
     assert_eq!(place.stdout().len() as u64 + record.truncated_bytes, 3_000_000);
     assert!(fs::metadata(place.dir().join("spool")).unwrap().len() < 1_001_000);
     assert!(place.printed(Stream::Note).contains("output limit"));

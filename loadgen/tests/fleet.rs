@@ -200,7 +200,9 @@ async fn fleet_follows_releases_and_counts_who_failed() {
     settled(fleet.counters(), &bad).await;
     let good = fleet.counters().timeline().release(&good);
     let bad = fleet.counters().timeline().release(&bad);
-    assert_eq!((good.assigned.count, good.healthy.count, good.failed.count), (40, 40, 0));
+    assert_eq!(good.assigned.count, 40);
+    assert_eq!(good.healthy.count, 40);
+    assert_eq!(good.failed.count, 0);
     assert_eq!(bad.assigned.count, 40);
     assert!((4..=20).contains(&bad.failed.count), "about 30 %: {bad:?}");
     assert!(bad.assigned.first >= good.healthy.last && bad.healthy.last > bad.assigned.first);
@@ -233,11 +235,8 @@ async fn agents_that_lose_the_server_come_back_with_what_they_knew() {
 
     fleet.connected(WAIT_MAX).await.unwrap();
     let totals = fleet.counters().totals();
-    assert_eq!(
-        (totals.desired_frames, totals.failures),
-        (u64::from(AGENTS), u64::from(AGENTS)),
-        "{totals:?}"
-    );
+    assert_eq!(totals.desired_frames, u64::from(AGENTS), "{totals:?}");
+    assert_eq!(totals.failures, u64::from(AGENTS), "{totals:?}");
 
     let stopped = fleet.stop().await;
     let fleet = stopped.start().unwrap();

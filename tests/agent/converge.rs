@@ -493,7 +493,8 @@ async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
 
     let report =
         server.until("shop", "reported with a failure", |report| report.failure.is_some()).await;
-    assert_eq!((report.progress, report.serving), (Progress::Starting, true));
+    assert_eq!(report.progress, Progress::Starting);
+    assert!(report.serving);
     let failure = report.failure.unwrap();
     assert!(
         failure.reason.contains("failed to write") && failure.reason.contains("journal"),

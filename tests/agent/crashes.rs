@@ -229,7 +229,8 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
     let report = server
         .until("shop", "answering the second rollout", |report| report.assigned_by == Some(second))
         .await;
-    assert_eq!((report.progress, report.failure), (Progress::Starting, None));
+    assert_eq!(report.progress, Progress::Starting);
+    assert_eq!(report.failure, None);
     target.stop();
 }
 

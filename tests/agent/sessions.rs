@@ -25,11 +25,10 @@ async fn agent_that_is_known_is_told_and_says_nothing_again() {
     eventually("the agent is back", || server.hellos().len() == 2).await;
 
     let hellos = server.hellos();
-    assert_eq!(
-        (&hellos[0].agent, hellos[0].incarnation),
-        (&hellos[1].agent, hellos[1].incarnation)
-    );
-    assert_eq!((hellos[0].desired_hash.is_some(), hellos[1].desired_hash.is_some()), (false, true));
+    assert_eq!(&hellos[0].agent, &hellos[1].agent);
+    assert_eq!(hellos[0].incarnation, hellos[1].incarnation);
+    assert!(hellos[0].desired_hash.is_none());
+    assert!(hellos[1].desired_hash.is_some());
 
     // Any repeated report would arrive before the report of this change.
     server.want(&target.name, &[]);
@@ -39,7 +38,8 @@ async fn agent_that_is_known_is_told_and_says_nothing_again() {
         .split_off(reported)
         .into_iter()
         .filter(|report| report.progress == Progress::Healthy);
-    assert_eq!((repeated.count(), server.sent_desired() - desired), (0, 1));
+    assert_eq!(repeated.count(), 0);
+    assert_eq!(server.sent_desired() - desired, 1);
     target.stop();
 }
 

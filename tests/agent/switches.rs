@@ -102,7 +102,8 @@ async fn both_instances_answer_while_all_servers_are_gone_after_the_switch() {
     assert_eq!(target.running("shop"), before, "acknowledged is not yet routed");
     server.route(true);
     server.until_healthy("shop", 2).await;
-    assert_eq!((get(ports[0]), get(ports[1]).as_deref()), (None, Some("2")));
+    assert_eq!(get(ports[0]), None);
+    assert_eq!(get(ports[1]).as_deref(), Some("2"));
     assert_eq!(ends.versions(), ["1"], "drains once");
     target.stop();
 }
@@ -161,7 +162,8 @@ async fn rollback_reuses_instance_whose_departure_is_not_routed() {
 
     server.route(true);
     server.until_healthy("shop", 1).await;
-    assert_eq!((get(ports[0]).as_deref(), get(ports[1])), (Some("1"), None));
+    assert_eq!(get(ports[0]).as_deref(), Some("1"));
+    assert_eq!(get(ports[1]), None);
     assert_eq!(ends.versions(), ["2"]);
     target.stop();
 }

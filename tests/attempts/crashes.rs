@@ -48,12 +48,8 @@ async fn kill_9_at_any_point_leads_to_the_same_artifact() {
         }
 
         let built = after.state.build(build);
-        assert_eq!(
-            (built.state, built.artifact),
-            (BuildState::ReadyToDeploy, Some(expected)),
-            "{point}: {:?}",
-            built.attempts
-        );
+        assert_eq!(built.state, BuildState::ReadyToDeploy, "{point}: {:?}", built.attempts);
+        assert_eq!(built.artifact, Some(expected), "{point}: {:?}", built.attempts);
         assert_eq!(built.attempts.len(), 1, "{point}");
         assert!(
             built.attempts[0].phases.iter().all(|phase| phase.ended_at.is_some()),
@@ -233,10 +229,7 @@ async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
     assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
     assert!(drops > 3 && times_built(&place, build) == 1, "{drops}");
     let log = place.log_text(&built).await;
-    assert_eq!(
-        (log.matches("compiling\n").count(), log.matches("café\n").count()),
-        (1, 1),
-        "{log}"
-    );
+    assert_eq!(log.matches("compiling\n").count(), 1, "{log}");
+    assert_eq!(log.matches("café\n").count(), 1, "{log}");
     place.close().await;
 }

@@ -36,7 +36,8 @@ async fn assert_contained(place: Place, point: &str, disk_mib: u64, reason: &str
     assert!(failure.reason.contains(reason), "{failure:?}");
     let image =
         fs::metadata(place.root.join(format!("runner/attempts/{build}-1/disk.img"))).unwrap();
-    assert_eq!((image.len(), after.loop_devices()), (disk_mib << 20, 1));
+    assert_eq!(image.len(), disk_mib << 20);
+    assert_eq!(after.loop_devices(), 1);
     after.close().await;
 }
 
@@ -184,10 +185,9 @@ async fn greedy_build_is_scheduled_again_and_runs_within_the_caps_with_ids_of_it
     let queued = place.build().await;
     let build = queued.id;
     let asked = Resources { cpu_millis: 4000, memory: ByteSize(4 << 30) };
-    assert_eq!(
-        (queued.state, queued.resources, queued.attempts[0].phases.len()),
-        (BuildState::Queued, asked, 1)
-    );
+    assert_eq!(queued.state, BuildState::Queued);
+    assert_eq!(queued.resources, asked);
+    assert_eq!(queued.attempts[0].phases.len(), 1);
     place.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
     let folder = place.root.join(format!("runner/attempts/{build}-2"));
     let look = async {
@@ -235,12 +235,8 @@ async fn success_counts_although_the_runner_restarted_before_its_phases_were_rep
 
     let after = Place::open(&place.root, Level::Full).await;
     let built = after.run_to_end(build).await;
-    assert_eq!(
-        (built.state, built.attempts.len()),
-        (BuildState::ReadyToDeploy, 1),
-        "{:?}",
-        built.attempts
-    );
+    assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
+    assert_eq!(built.attempts.len(), 1, "{:?}", built.attempts);
     after.close().await;
 }
 
@@ -258,12 +254,8 @@ async fn success_is_reported_although_the_disk_is_too_full_to_record_it() {
 
     let after = Place::open(&place.root, Level::Full).await;
     let built = after.run_to_end(build).await;
-    assert_eq!(
-        (built.state, built.attempts[0].log),
-        (BuildState::ReadyToDeploy, None),
-        "{:?}",
-        built.attempts
-    );
+    assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
+    assert_eq!(built.attempts[0].log, None, "{:?}", built.attempts);
     assert!(!folder.join("end").exists() && !folder.join("log.part").exists());
     after.close().await;
 }

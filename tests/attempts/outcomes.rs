@@ -10,7 +10,8 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
     assert_eq!(first.state, BuildState::ReadyToDeploy, "{:?}", first.attempts);
 
     let second = place.build().await;
-    assert_eq!((second.artifact, second.state), (first.artifact, BuildState::ReadyToDeploy));
+    assert_eq!(second.artifact, first.artifact);
+    assert_eq!(second.state, BuildState::ReadyToDeploy);
     let artifact = place.state.artifact(&first);
     let stored = place.content.stat(artifact.digest).await.unwrap().unwrap();
     assert_eq!(artifact.size, ByteSize(stored.size));
@@ -23,10 +24,9 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
 
     // The manifest of the first build is kept, because releases that refer to it may be rolling
     // out.
-    assert_eq!(
-        (manifest.digest, manifest.commit, manifest.build),
-        (artifact.digest, place.head(), Some(first.id))
-    );
+    assert_eq!(manifest.digest, artifact.digest);
+    assert_eq!(manifest.commit, place.head());
+    assert_eq!(manifest.build, Some(first.id));
     assert!(manifest.host_fingerprint.unwrap().starts_with("sha256:"));
 
     let phases = &first.attempts[0].phases;
@@ -46,10 +46,8 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
             .find(|chunk| chunk.text.contains(text))
             .unwrap_or_else(|| panic!("{text} is not in {log:?}"))
     };
-    assert_eq!(
-        (line("checking out").phase.as_str(), line("compiling").phase.as_str()),
-        ("checkout", "build")
-    );
+    assert_eq!(line("checking out").phase.as_str(), "checkout");
+    assert_eq!(line("compiling").phase.as_str(), "build");
     assert!(line("café\n").phase == "test" && line("warned").stderr && !line("café").stderr);
     assert!(line("packed 2 files").text.contains(&artifact.digest.to_string()));
     assert!(log.windows(2).all(|pair| pair[0].end == pair[1].start) && log[0].start == 0);
@@ -106,7 +104,8 @@ async fn a_phase_that_fails_says_which_and_why() {
         let place = Place::new(&file).await;
         let build = place.build().await;
         let failure = failure(&build);
-        assert_eq!((build.state, failure.phase), (state, phase), "{failure:?}");
+        assert_eq!(build.state, state, "{failure:?}");
+        assert_eq!(failure.phase, phase, "{failure:?}");
         assert!(
             failure.reason.contains(reason)
                 && failure.output.contains(output)
@@ -173,7 +172,8 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
     let place = Place::new("[build]\nrun = \"make\"\nmemroy = \"1GiB\"\n").await;
     let wrong = place.build().await;
     let told = failure(&wrong);
-    assert_eq!((wrong.state, told.phase), (BuildState::BuildFailed, Phase::Checkout));
+    assert_eq!(wrong.state, BuildState::BuildFailed);
+    assert_eq!(told.phase, Phase::Checkout);
     assert!(
         told.output.contains("--> swell.toml:3:1") && told.output.contains("did you mean `memory`"),
         "{told:?}"

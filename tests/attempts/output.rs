@@ -68,10 +68,8 @@ async fn missing_secret_of_the_last_phase_is_named_before_the_first() {
     let place =
         Place::new("[build]\nrun = 'true'\n[package]\nrun = 'true'\nsecrets = ['missing']").await;
     let build = place.build().await;
-    assert_eq!(
-        (build.state, failure(&build).reason.as_str()),
-        (BuildState::BuildFailed, "no secret `missing`")
-    );
+    assert_eq!(build.state, BuildState::BuildFailed);
+    assert_eq!(failure(&build).reason.as_str(), "no secret `missing`");
     assert!(!place.log_text(&build).await.contains("running"));
     place.close().await;
 }
@@ -104,11 +102,9 @@ async fn reports_that_are_links_pipes_or_huge_are_named_and_fail_no_build() {
     let build = place.build().await;
     let log = place.log_text(&build).await;
     let tests = build.attempts[0].facts.tests.unwrap();
-    assert_eq!(
-        (build.state, tests.passed, tests.unread_reports),
-        (BuildState::ReadyToDeploy, 1, 4),
-        "{log}"
-    );
+    assert_eq!(build.state, BuildState::ReadyToDeploy, "{log}");
+    assert_eq!(tests.passed, 1, "{log}");
+    assert_eq!(tests.unread_reports, 4, "{log}");
     assert!(
         log.contains("\"huge.xml\": it is larger than 32MiB")
             && log.contains("\"link.xml\": it is a link"),

@@ -110,11 +110,7 @@ async fn source_that_is_away_for_two_seconds_costs_no_attempt() {
     };
 
     let (built, ()) = tokio::join!(place.run_to_end(build), outage);
-    assert_eq!(
-        (built.state, built.attempts.len()),
-        (BuildState::ReadyToDeploy, 1),
-        "{:?}",
-        built.attempts
-    );
+    assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
+    assert_eq!(built.attempts.len(), 1, "{:?}", built.attempts);
     place.close().await;
 }

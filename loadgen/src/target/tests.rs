@@ -75,7 +75,8 @@ fn new_release_starts_beside_the_old_one_which_drains_until_it_is_routed() {
     target.follow(&desired(1, "shop@1", 0), 0);
     assert_eq!(said(&mut target), (1, Progress::Starting, vec![shop(1, Starting)]));
     target.advance(99);
-    assert_eq!((target.take_message(), target.due()), (None, Some(100)));
+    assert_eq!(target.take_message(), None);
+    assert_eq!(target.due(), Some(100));
     target.advance(100);
     assert_eq!(said(&mut target), (2, Progress::Healthy, vec![shop(1, Serving)]));
 
@@ -111,10 +112,12 @@ fn failed_release_leaves_the_old_one_serving_and_going_back_takes_no_time() {
     target.follow(&desired(2, "shop@2", 100), 200);
     target.advance(600);
     let (_, progress, instances) = said(&mut target);
-    assert_eq!((progress, instances), (Progress::Failed, vec![shop(1, InstanceState::Serving)]));
+    assert_eq!(progress, Progress::Failed);
+    assert_eq!(instances, vec![shop(1, InstanceState::Serving)]);
     target.follow(&desired(3, "shop@1", 0), 700);
     let (_, progress, instances) = said(&mut target);
-    assert_eq!((progress, instances), (Progress::Healthy, vec![shop(1, InstanceState::Serving)]));
+    assert_eq!(progress, Progress::Healthy);
+    assert_eq!(instances, vec![shop(1, InstanceState::Serving)]);
     assert_eq!(target.due(), None);
 }
 
@@ -126,7 +129,8 @@ fn unacknowledged_messages_are_sent_again_with_their_numbers() {
     target.advance(100);
 
     let second = target.take_message().unwrap();
-    assert_eq!((first.sequence, second.sequence), (1, 2));
+    assert_eq!(first.sequence, 1);
+    assert_eq!(second.sequence, 2);
     target.acknowledged(1);
     assert_eq!(target.welcomed(true), std::slice::from_ref(&second));
 
@@ -135,7 +139,8 @@ fn unacknowledged_messages_are_sent_again_with_their_numbers() {
     assert_eq!(target.take_message(), None, "a server that knows the reports gets none");
     assert_eq!(target.welcomed(false), []);
     let again = target.take_message().unwrap();
-    assert_eq!((again.sequence, again.reports), (3, second.reports), "else all of them are new");
+    assert_eq!(again.sequence, 3, "else all of them are new");
+    assert_eq!(again.reports, second.reports, "else all of them are new");
 }
 
 #[test]
@@ -146,7 +151,8 @@ fn hello_tells_what_is_followed_and_reported() {
     let wanted = desired(7, "shop@1", 0);
     target.follow(&wanted, 0);
     let hello = target.hello();
-    assert_eq!((hello.following, hello.desired_hash), (wanted.state_version, Some(wanted.hash())));
+    assert_eq!(hello.following, wanted.state_version);
+    assert_eq!(hello.desired_hash, Some(wanted.hash()));
     let mut expected = ReportsHash::default();
     target.take_message().unwrap().reports.iter().for_each(|report| expected.add(report));
     assert_eq!(hello.reports_hash, expected);

@@ -118,7 +118,8 @@ mod tests {
             let ratio = latency_of(bucket_of(latency).into()) / latency as f64;
             assert!((0.95..1.05).contains(&ratio), "{latency}: {ratio}");
         }
-        assert_eq!((bucket_of(0), bucket_of(u64::MAX)), (0, 255));
+        assert_eq!(bucket_of(0), 0);
+        assert_eq!(bucket_of(u64::MAX), 255);
     }
 
     #[test]
@@ -126,7 +127,8 @@ mod tests {
         let mut histogram: Histogram =
             serde_json::from_value(serde_json::json!([250, vec![u64::MAX; 1000]])).unwrap();
         histogram.add(&histogram.clone());
-        assert_eq!((histogram.1.len(), histogram.count()), (6, u64::MAX));
+        assert_eq!(histogram.1.len(), 6);
+        assert_eq!(histogram.count(), u64::MAX);
         assert!(histogram.quantile(0.99).is_some());
     }
 }

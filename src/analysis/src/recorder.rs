@@ -271,7 +271,9 @@ mod tests {
         let mut recorder = recorder(5000);
         recorder.record(User(1), FAILED, START_MS + 4999);
         let (new, _) = recorder.report().figures(SHARES);
-        assert_eq!((new.requests, new.errors, new.p50_us), (1, 1, None));
+        assert_eq!(new.requests, 1);
+        assert_eq!(new.errors, 1);
+        assert_eq!(new.p50_us, None);
         recorder.record(User(1), FAILED, START_MS + 5000);
         assert!(recorder.report().figures(SHARES).0.p50_us.is_some());
     }
@@ -283,10 +285,9 @@ mod tests {
         let broken = Observation { is_late: true, ..Observation::of(Ending::BrokenBody, None) };
         recorder.observe(User(1), &broken, &Familiarity::default(), START_MS);
         let report = recorder.report();
-        assert_eq!(
-            (report.new.requests, report.new.errors, report.marks.iter().count()),
-            (1, 1, 1)
-        );
+        assert_eq!(report.new.requests, 1);
+        assert_eq!(report.new.errors, 1);
+        assert_eq!(report.marks.iter().count(), 1);
     }
 
     #[test]

@@ -171,7 +171,8 @@ mod tests {
     #[test]
     fn figures_give_counts_and_quantiles() {
         let figures = totals_of((1..=1000).rev()).figures();
-        assert_eq!((figures.requests, figures.errors), (1000, 100));
+        assert_eq!(figures.requests, 1000);
+        assert_eq!(figures.errors, 100);
         assert!(
             figures.p50_us.unwrap().abs_diff(500_000) < 25_000
                 && figures.p99_us.unwrap().abs_diff(990_000) < 50_000

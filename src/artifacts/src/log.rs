@@ -400,10 +400,9 @@ mod tests {
         let from = chunks[15_000].start + 3;
         let tail: Vec<_> =
             read_log(store.clone(), digest, from, None).await.unwrap().try_collect().await.unwrap();
-        assert_eq!(
-            (tail.len(), tail[0].start, &tail[0].text[..3]),
-            (5000, from, &chunks[15_000].text[3..6])
-        );
+        assert_eq!(tail.len(), 5000);
+        assert_eq!(tail[0].start, from);
+        assert_eq!(&tail[0].text[..3], &chunks[15_000].text[3..6]);
 
         let past: Vec<_> =
             read_log(store, digest, start, None).await.unwrap().try_collect().await.unwrap();
@@ -459,7 +458,8 @@ mod tests {
         let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
         let LogLines { line_count, first_error, chunks } =
             read_lines(store, digest, 6998).await.unwrap();
-        assert_eq!((line_count, first_error), (9000, Some(7000)));
+        assert_eq!(line_count, 9000);
+        assert_eq!(first_error, Some(7000));
         let texts: Vec<String> = chunks.map_ok(|chunk| chunk.text).try_collect().await.unwrap();
         assert_eq!(texts, (6999..=9000).map(line).collect::<Vec<_>>());
     }

@@ -143,7 +143,8 @@ mod tests {
         let start = Instant::now();
         assert_eq!(appends.send(&request(5, Some(LEADER), 5), start), id(5));
         assert_eq!(appends.send(&request(6, Some(LEADER), 6), start), id(5));
-        assert_eq!((appends.withheld_until(start), appends.end()), (Some(start + COMMIT_EVERY), 8));
+        assert_eq!(appends.withheld_until(start), Some(start + COMMIT_EVERY));
+        assert_eq!(appends.end(), 8);
         assert_eq!(appends.send(&request(7, None, 7), start + COMMIT_EVERY), id(7));
 
         let later = start + 9 * COMMIT_EVERY;

@@ -119,7 +119,8 @@ mod tests {
 
         recent.push(entry(20), 100);
         assert_eq!(indexes(&recent, 7..99, 999), None, "a hole makes them begin anew");
-        assert_eq!((indexes(&recent, 20..99, 999), recent.bytes), (Some(vec![20]), 100));
+        assert_eq!(indexes(&recent, 20..99, 999), Some(vec![20]));
+        assert_eq!(recent.bytes, 100);
     }
 
     #[test]
@@ -128,6 +129,7 @@ mod tests {
         (0..5000).for_each(|index| recent.push(entry(index), 1));
         assert_eq!(recent.entries.len(), ENTRIES_MAX);
         (5000..5010).for_each(|index| recent.push(entry(index), BYTES_MAX));
-        assert_eq!((recent.entries.len(), recent.bytes), (1, BYTES_MAX));
+        assert_eq!(recent.entries.len(), 1);
+        assert_eq!(recent.bytes, BYTES_MAX);
     }
 }

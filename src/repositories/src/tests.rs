@@ -394,10 +394,9 @@ async fn accepted_push_can_be_cloned() {
     assert!(ended.err.contains("remote: pipeline shop will not build main ("), "{}", ended.err);
     assert_eq!(world.refs(), BTreeMap::from([("refs/heads/main".to_owned(), tip.clone())]));
     let push = world.cluster.pushes.lock().unwrap()[0].clone();
-    assert_eq!(
-        (push.pusher, push.updates[0].old.clone(), push.updates[0].new.clone()),
-        (ada(), None, Some(tip.clone()))
-    );
+    assert_eq!(push.pusher, ada());
+    assert_eq!(push.updates[0].old.clone(), None);
+    assert_eq!(push.updates[0].new.clone(), Some(tip.clone()));
     assert_eq!(
         std::fs::read_dir(world.path("hosted/.incoming")).unwrap().count(),
         0,

@@ -447,10 +447,9 @@ mod tests {
 
         folder.write_record(&record).unwrap();
         let kept = folder.read_record().unwrap().unwrap();
-        assert_eq!(
-            (kept.artifact, kept.phases, kept.running),
-            (record.artifact, record.phases, record.running)
-        );
+        assert_eq!(kept.artifact, record.artifact);
+        assert_eq!(kept.phases, record.phases);
+        assert_eq!(kept.running, record.running);
         assert_eq!(kept.checkout.unwrap().file.build, file.build);
 
         folder.write_end(&Ending::Succeeded { artifact, file: String::new(), log: None }).unwrap();

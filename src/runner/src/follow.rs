@@ -174,7 +174,9 @@ mod tests {
         assert_eq!(lines.next().await.unwrap().text, "one\n");
         log.line(Phase::Build, "two").unwrap();
         let two = lines.next().await.unwrap();
-        assert_eq!((two.text.as_str(), two.phase.as_str(), two.start), ("two\n", "build", 4));
+        assert_eq!(two.text.as_str(), "two\n");
+        assert_eq!(two.phase.as_str(), "build");
+        assert_eq!(two.start, 4);
 
         end(&folder);
         assert_eq!(lines.next().await, None);

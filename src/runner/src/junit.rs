@@ -171,7 +171,10 @@ mod tests {
             <failure message="1 &lt; 2">got h&#117;nter<![CDATA[&2000 <b>]]></failure><system-out>no</system-out></testcase>
             </testsuite></testsuites>"#,
         );
-        assert_eq!((read, summary.passed, summary.failed, summary.skipped), (Ok(()), 2, 2, 1));
+        assert_eq!(read, Ok(()));
+        assert_eq!(summary.passed, 2);
+        assert_eq!(summary.failed, 2);
+        assert_eq!(summary.skipped, 1);
         let FailedTest { class, name, message, details } = &failures[1];
         assert_eq!(
             [class, name, message, details],

@@ -422,10 +422,9 @@ mod tests {
         writer.append(Timestamp(6), Stream::Stderr, b"two\n");
 
         let first = reader.next_frame().unwrap().unwrap();
-        assert_eq!(
-            (first.at, first.stream, first.bytes.as_slice()),
-            (Timestamp(5), Stream::Stdout, b"one\n".as_slice())
-        );
+        assert_eq!(first.at, Timestamp(5));
+        assert_eq!(first.stream, Stream::Stdout);
+        assert_eq!(first.bytes.as_slice(), b"one\n".as_slice());
         assert_eq!(texts(&mut SpoolReader::open(dir.path(), first.next_offset)), ["two\n"]);
         assert_eq!(texts(&mut reader), ["two\n"]);
 
@@ -486,7 +485,8 @@ mod tests {
         for _ in 0..10 {
             writer.append(Timestamp(1), Stream::Stdout, &[b'x'; 20]);
         }
-        assert_eq!((writer.output_bytes, writer.truncated_bytes), (200, 160));
+        assert_eq!(writer.output_bytes, 200);
+        assert_eq!(writer.truncated_bytes, 160);
         let found = texts(&mut SpoolReader::open(dir.path(), 0));
         assert_eq!(found.len(), 3);
         assert!(found[2].contains("limit of 100 bytes"), "{found:?}");

@@ -142,10 +142,9 @@ fn identity_keeps_its_key_and_names_a_damaged_file() {
     );
 
     let loaded = Identity::load(data.path()).unwrap().unwrap();
-    assert_eq!(
-        (loaded.public_key(), loaded.claims().role, loaded.is_renewal_due()),
-        (key, Role::Agent, false)
-    );
+    assert_eq!(loaded.public_key(), key);
+    assert_eq!(loaded.claims().role, Role::Agent);
+    assert!(!loaded.is_renewal_due());
     fs::write(data.path().join("identity/credentials.json"), "{").unwrap();
     assert!(Identity::load(data.path()).unwrap_err().to_string().contains("credentials.json"));
 }

@@ -85,7 +85,8 @@ mod tests {
         recent.extend(
             (0..9999).map(|_| (key(0), Write::Put(vec![1; 1000]))).chain([(key(1), Write::Delete)]),
         );
-        assert_eq!((recent.writes.len(), recent.bytes), (2, 2 * (WRITE_BYTES + 4) + 1000));
+        assert_eq!(recent.writes.len(), 2);
+        assert_eq!(recent.bytes, 2 * (WRITE_BYTES + 4) + 1000);
         recent.extend([(key(0), Write::Put(vec![2; BYTES_MAX]))]);
         assert!(recent.get(&key(0)).is_none());
         recent.extend((0..9999).map(|number| (key(number), Write::Put(vec![3; 1000]))));

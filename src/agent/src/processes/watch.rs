@@ -313,14 +313,14 @@ mod tests {
         let mut probe_state = ProbeState::default();
         for at in [5, 6] {
             probe_state = probe_state.after(at, Ok(()));
-            assert_eq!((probe_state.passing_since, probe_state.passed), (Some(5), true));
+            assert_eq!(probe_state.passing_since, Some(5));
+            assert!(probe_state.passed);
         }
         for failures in [1, 2, 3, 3] {
             probe_state = probe_state.after(9, Err("no".to_owned()));
-            assert_eq!(
-                (probe_state.passing_since, probe_state.failures, probe_state.passed),
-                (None, failures, true)
-            );
+            assert_eq!(probe_state.passing_since, None);
+            assert_eq!(probe_state.failures, failures);
+            assert!(probe_state.passed);
         }
         assert_eq!(probe_state.after(10, Ok(())).passing_since, Some(10));
     }

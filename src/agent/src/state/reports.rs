@@ -370,7 +370,8 @@ mod tests {
         reports.take_now().unwrap();
         reports.acknowledged(1);
         reports.routed(1);
-        assert_eq!((confirmed(&reports, "a").routed, confirmed(&reports, "b").routed), (a, b));
+        assert_eq!(confirmed(&reports, "a").routed, a);
+        assert_eq!(confirmed(&reports, "b").routed, b);
 
         welcomed(&reports, true);
         assert_eq!(reports.take_now(), None);

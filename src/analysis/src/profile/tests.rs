@@ -163,7 +163,8 @@ fn stranger_adds_no_route_to_an_application_that_answers_everything() {
         let path = format!("/shop/{}", word(number / 10));
         gateway.count(Arm::Paired, of_stranger(request("GET", &path, 200)));
     }
-    assert_eq!((gateway.profile.routes.len(), gateway.profile.collections.len()), (1, 0));
+    assert_eq!(gateway.profile.routes.len(), 1);
+    assert_eq!(gateway.profile.collections.len(), 0);
 }
 
 #[test]
@@ -201,7 +202,8 @@ fn million_paths_stay_bounded_and_leave_room_for_a_rare_route_that_failed_early(
     assert_eq!(rmp_serde::from_slice::<Report>(&bytes).unwrap(), report);
 
     let (route, checkout) = report.routes().last().unwrap();
-    assert_eq!((route.as_str(), checkout.old.requests), ("POST /checkout", 3));
+    assert_eq!(route.as_str(), "POST /checkout");
+    assert_eq!(checkout.old.requests, 3);
     assert_eq!(checkout.failures.endings(), [(Ending::Status(500), 3)]);
     assert_eq!(checkout.failures.request_ids().collect::<Vec<_>>(), ["id"]);
 }

@@ -293,7 +293,8 @@ mod tests {
 
         let [from, to] =
             ["from/a/deps/tool", "to/a/deps/tool"].map(|path| at(path).metadata().unwrap());
-        assert_eq!((to.mode() & 0o7777, to.modified().unwrap()), (0o755, from.modified().unwrap()));
+        assert_eq!(to.mode() & 0o7777, 0o755);
+        assert_eq!(to.modified().unwrap(), from.modified().unwrap());
         File::create(at("from/a/deps/holes")).unwrap().set_len(1 << 40).unwrap();
         assert!(Snapshot::of(&at("from"), &paths, 1 << 30).is_err());
     }

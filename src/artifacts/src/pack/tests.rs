@@ -37,10 +37,8 @@ fn archive_matches_its_figures_and_is_read_by_gnu_tar() {
     assert_eq!(packed.size, bytes.len() as u64);
     assert_eq!(packed.pieces, bytes.chunks(1 << 20).map(Digest::of).collect::<Vec<_>>());
     let tar = zstd::decode_all(&bytes[..]).unwrap();
-    assert_eq!(
-        (packed.unpacked_digest, packed.unpacked_size),
-        (Digest::of(&tar), tar.len() as u64)
-    );
+    assert_eq!(packed.unpacked_digest, Digest::of(&tar));
+    assert_eq!(packed.unpacked_size, tar.len() as u64);
     assert_eq!(packed.files, 4);
 
     let file = tempfile::NamedTempFile::new().unwrap();

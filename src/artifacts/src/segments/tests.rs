@@ -151,7 +151,8 @@ async fn sealed_events_of_a_subject_are_found_without_reading_the_others() {
 
     let window = (Timestamp(0), Timestamp(u64::MAX));
     let newest = newest_about(&mut reader, segments.clone(), &subject, window, 50).await.unwrap();
-    assert_eq!((&newest.events[..], newest.is_truncated), (&of_it[of_it.len() - 50..], true));
+    assert_eq!(&newest.events[..], &of_it[of_it.len() - 50..]);
+    assert!(newest.is_truncated);
     let before = reader.read_bytes();
     let none = newest_about(&mut reader, segments.clone(), &Subject::Build(BuildId(9)), window, 50)
         .await
@@ -189,7 +190,8 @@ async fn sealed_events_of_people_are_found_without_reading_the_others() {
     };
 
     let (found, bytes) = read(Wanted::Audited).await;
-    assert_eq!((found.events.len(), found.up_to), (3, seq(3009, 1)));
+    assert_eq!(found.events.len(), 3);
+    assert_eq!(found.up_to, seq(3009, 1));
     assert_eq!(found.events, of_people);
     let (_, bytes_of_all) = read(Wanted::All).await;
     assert!(bytes < bytes_of_all, "{bytes} of {bytes_of_all} bytes");
@@ -225,7 +227,8 @@ fn same_events_give_the_same_segment_and_a_gap_is_refused() {
     let events = chained(1, 1500, Digest::default());
     assert_eq!(seal(&events), seal(&events));
     let sealed = seal(&events);
-    assert_eq!((sealed.up_to, sealed.head), (seq(1499, 1), events.last().unwrap().chain_hash()));
+    assert_eq!(sealed.up_to, seq(1499, 1));
+    assert_eq!(sealed.head, events.last().unwrap().chain_hash());
     let mut writer = EventsWriter::new(Digest::default());
     writer.push(&events[0]).unwrap();
     assert!(matches!(writer.push(&events[2]), Err(SegmentError::Unwritable(_))), "one is missing");
@@ -386,10 +389,9 @@ async fn listed_segments_are_read_as_if_state_named_them() {
     let upper = put(&store, list::write(segments[..3].to_vec()).unwrap()).await;
     let lower = put(&store, list::write(segments[3..].to_vec()).unwrap()).await;
     let root = put(&store, list::write(vec![upper.clone(), lower.clone()]).unwrap()).await;
-    assert_eq!(
-        (root.count, root.first_at, root.last_at),
-        (3000, Timestamp(0), Timestamp(2_999_000))
-    );
+    assert_eq!(root.count, 3000);
+    assert_eq!(root.first_at, Timestamp(0));
+    assert_eq!(root.last_at, Timestamp(2_999_000));
 
     let mut reader = reader(&store);
     let found: Option<Read> = find(&mut reader, vec![root.clone()], None, 1234).await.unwrap();

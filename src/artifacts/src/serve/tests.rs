@@ -49,7 +49,8 @@ async fn whole_content_is_served_with_its_headers() {
     assert!(headers[header::CACHE_CONTROL].to_str().unwrap().contains("immutable"));
 
     let (status, head, body) = fixture.ask(Method::HEAD, &[(header::RANGE, "bytes=0-1")]).await;
-    assert_eq!((status, body.len()), (StatusCode::OK, 0));
+    assert_eq!(status, StatusCode::OK);
+    assert_eq!(body.len(), 0);
     assert_eq!(head, headers);
 }
 
@@ -91,7 +92,8 @@ async fn one_range_is_served() {
         "bytes=99999999999999999999-",
     ] {
         let (status, _, body) = fixture.ask(Method::GET, &[(header::RANGE, asked)]).await;
-        assert_eq!((status, body.len()), (StatusCode::OK, 1000), "{asked}");
+        assert_eq!(status, StatusCode::OK, "{asked}");
+        assert_eq!(body.len(), 1000, "{asked}");
     }
 }
 
@@ -102,7 +104,8 @@ async fn conditional_request_is_answered_by_digest() {
     for tags in [etag.clone(), format!("\"other\", W/{etag}"), "*".to_owned()] {
         let (status, headers, body) =
             fixture.ask(Method::GET, &[(header::IF_NONE_MATCH, &tags)]).await;
-        assert_eq!((status, body.len()), (StatusCode::NOT_MODIFIED, 0), "{tags}");
+        assert_eq!(status, StatusCode::NOT_MODIFIED, "{tags}");
+        assert_eq!(body.len(), 0, "{tags}");
         assert_eq!(headers[header::ETAG], etag);
     }
 
@@ -119,10 +122,8 @@ async fn conditional_request_is_answered_by_digest() {
 async fn refused_request_gets_problem_details() {
     let mut fixture = Fixture::new(10).await;
     let (status, headers, _) = fixture.ask(Method::PUT, &[]).await;
-    assert_eq!(
-        (status, headers[header::ALLOW].to_str().unwrap()),
-        (StatusCode::METHOD_NOT_ALLOWED, "GET, HEAD")
-    );
+    assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED);
+    assert_eq!(headers[header::ALLOW].to_str().unwrap(), "GET, HEAD");
     fixture.digest = Digest::of(b"absent");
     let (status, headers, body) = fixture.ask(Method::GET, &[]).await;
     assert_eq!(status, StatusCode::NOT_FOUND);

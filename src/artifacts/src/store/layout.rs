@@ -496,10 +496,8 @@ mod tests {
 
         fs::create_dir(dir.path().join("partial")).unwrap();
         let scrubbed = layout.scrub_by(digest, |_| Err(bad_sector.into())).unwrap();
-        assert_eq!(
-            (scrubbed, layout.stat(digest).unwrap()),
-            (Scrubbed::Corrupt { found: Digest::default() }, None)
-        );
+        assert_eq!(scrubbed, Scrubbed::Corrupt { found: Digest::default() });
+        assert_eq!(layout.stat(digest).unwrap(), None);
         assert_eq!(fs::read(dir.path().join("corrupt").join(digest.hex())).unwrap(), b"artifact");
         assert_eq!(layout.usage().unwrap().totals.map(|totals| totals.bytes), Some(0));
         assert_ne!(layout.incarnation(), incarnation, "the other servers replace it");

@@ -351,11 +351,8 @@ async fn damaged_object_is_set_aside_when_its_turn_comes() {
         }
     }
 
-    assert_eq!(
-        (steps, store.stat(damaged).await.unwrap()),
-        (6, None),
-        "one object a step, and the end"
-    );
+    assert_eq!(steps, 6, "one object a step, and the end");
+    assert_eq!(store.stat(damaged).await.unwrap(), None, "one object a step, and the end");
 
     let left: Vec<Digest> =
         store.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();

@@ -29,7 +29,8 @@ fn rarest_piece_is_asked_for_first_and_each_neighbor_once() {
     selector.announced(2, &pieces(4, [0, 1]));
     let asked = requests(&mut selector, FetchRole::Member, 0);
     assert_eq!(asked[0], Request { piece: 2, source: Source::Neighbor(1) });
-    assert_eq!((asked.len(), asked[1].source), (2, Source::Neighbor(2)));
+    assert_eq!(asked.len(), 2);
+    assert_eq!(asked[1].source, Source::Neighbor(2));
 }
 
 #[test]
@@ -75,7 +76,8 @@ fn members_turn_upstream_one_after_the_other_and_return_to_their_neighbors() {
             .filter(|member| (*member).clone().next(FetchRole::Member, now).is_some())
             .count()
     };
-    assert_eq!((asking(4999), asking(15_000)), (0, 1000));
+    assert_eq!(asking(4999), 0);
+    assert_eq!(asking(15_000), 1000);
     assert!((50..150).contains(&asking(6000)), "{}", asking(6000));
 
     let member = &mut zone[0];

@@ -36,7 +36,8 @@ async fn cache_pulls_each_piece_once_for_all_and_again_only_if_it_is_damaged() {
     assert_eq!(server.requests(), 4);
 
     damage(&cache.file("cache", &content));
-    assert_eq!((fetch(&content, &server, &cache.peer).await, server.requests()), (all_cached, 5));
+    assert_eq!(fetch(&content, &server, &cache.peer).await, all_cached);
+    assert_eq!(server.requests(), 5);
 }
 
 #[tokio::test]
@@ -93,6 +94,7 @@ async fn servers_take_the_place_of_a_cache_that_lies_or_is_dead() {
     node.distributor.set_plan(content.plan(FetchRole::Seed, &[], &[&listed, &dead]));
     node.obtain(&content).await.unwrap();
     let report = node.report().await;
-    assert_eq!((report.dropped, report.bytes.servers), (vec![7], content.manifest.size));
+    assert_eq!(report.dropped, vec![7]);
+    assert_eq!(report.bytes.servers, content.manifest.size);
     assert!(report.unreachable.contains(&8) && liar.requests() <= 2);
 }

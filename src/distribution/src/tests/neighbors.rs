@@ -68,7 +68,9 @@ async fn neighbor_that_sends_wrong_bytes_is_dropped_and_named() {
     node.distributor.set_plan(content.plan(FetchRole::Member, &[&listed], &[]));
     node.obtain(&content).await.unwrap();
     let report = node.report().await;
-    assert_eq!((report.dropped, report.bytes.peers, liar.requests()), (vec![7], 0, 1));
+    assert_eq!(report.dropped, vec![7]);
+    assert_eq!(report.bytes.peers, 0);
+    assert_eq!(liar.requests(), 1);
 }
 
 #[tokio::test]

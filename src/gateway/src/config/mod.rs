@@ -386,10 +386,8 @@ mod tests {
             config.listeners[0].service.as_ref().unwrap().to_string(),
             "shop/production/web"
         );
-        assert_eq!(
-            (config.listeners.len(), config.limits.request_body_max),
-            (2, ByteSize(10 << 20))
-        );
+        assert_eq!(config.listeners.len(), 2);
+        assert_eq!(config.limits.request_body_max, ByteSize(10 << 20));
         assert_eq!(config.limits.drain_timeout, Millis::from_secs(60));
 
         let default: GatewayConfig = toml::from_str("").unwrap();

@@ -368,7 +368,8 @@ mod tests {
         let peer = peer();
         for (text, name) in [("a:1", "a"), ("b", "b"), ("a:1", "a"), ("A:1", "a")] {
             let host = peer.host_of(&request(&[("host", text)])).unwrap().unwrap();
-            assert_eq!((host.header.to_str().unwrap(), host.name.as_str()), (text, name));
+            assert_eq!(host.header.to_str().unwrap(), text);
+            assert_eq!(host.name.as_str(), name);
             assert_eq!(host.forwarded, format!("for=\"[::1]\";host=\"{text}\";proto=http"));
         }
     }

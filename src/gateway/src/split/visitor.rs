@@ -160,6 +160,7 @@ mod tests {
             .into_iter()
             .map(|field| (header::COOKIE, HeaderValue::from_static(field)))
             .collect();
-        assert_eq!((cookie(&headers, "id"), cookie(&headers, "i")), (Some(&b"4="[..]), None));
+        assert_eq!(cookie(&headers, "id"), Some(&b"4="[..]));
+        assert_eq!(cookie(&headers, "i"), None);
     }
 }

@@ -321,7 +321,9 @@ mod tests {
         answer(&meter, now, 404);
         answer(&meter, now, 500);
         let totals = &meters.recent()[0].totals;
-        assert_eq!((totals.requests, totals.errors, meter.total().requests()), (2, 1, 4));
+        assert_eq!(totals.requests, 2);
+        assert_eq!(totals.errors, 1);
+        assert_eq!(meter.total().requests(), 4);
     }
 
     #[test]
@@ -339,7 +341,8 @@ mod tests {
 
         meters.end_period();
         let (_, totals) = meters.take_period().unwrap().remove(0).services.remove(0);
-        assert_eq!((totals.requests, totals.errors), (2, 2));
+        assert_eq!(totals.requests, 2);
+        assert_eq!(totals.errors, 2);
         meters.end_period();
         assert_eq!(meters.take_period().unwrap()[0].services, []);
     }
@@ -358,7 +361,8 @@ mod tests {
 
         (0..100).for_each(|_| meter.count_assets(missing, Source(255)));
         (0..20).for_each(|user| meter.count_assets(missing, Source(user)));
-        assert_eq!((meter.judged_assets().missing, meter.total().assets.missing), (21, 120));
+        assert_eq!(meter.judged_assets().missing, 21);
+        assert_eq!(meter.total().assets.missing, 120);
     }
 
     #[test]

@@ -66,7 +66,8 @@ async fn ask(
         let request =
             Request::post(format!("http://{}/{size}", gateway.address())).header("host", HOST);
         let (status, body) = fetch(&client, request.body(Full::default()).unwrap()).await;
-        assert_eq!((status, body.len()), (200, *size));
+        assert_eq!(status, 200);
+        assert_eq!(body.len(), *size);
     }
     (gateway, connections)
 }

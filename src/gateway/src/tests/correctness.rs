@@ -436,7 +436,8 @@ async fn http2_is_accepted_and_grpc_passed_on_with_trailers() {
         let response = within("an answer", client.request(request.body(Full::from("hi")).unwrap()))
             .await
             .unwrap();
-        assert_eq!((response.status().as_u16(), response.version()), (200, Version::HTTP_2));
+        assert_eq!(response.status().as_u16(), 200);
+        assert_eq!(response.version(), Version::HTTP_2);
         let body = response.into_body().collect().await.unwrap();
         let trailers = body.trailers().cloned();
         assert_eq!(

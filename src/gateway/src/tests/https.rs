@@ -45,9 +45,10 @@ async fn visit(gateway: &Running, host: &str, certificate: &rcgen::Certificate) 
         .send()
         .await
         .ok()?;
+    assert_eq!(answer.version(), Version::HTTP_2);
     assert_eq!(
-        (answer.version(), answer.extensions().get::<TlsInfo>()?.peer_certificate()),
-        (Version::HTTP_2, Some(&certificate.der()[..]))
+        answer.extensions().get::<TlsInfo>()?.peer_certificate(),
+        Some(&certificate.der()[..])
     );
     answer.text().await.ok()
 }

@@ -177,10 +177,12 @@ async fn get_is_retried_and_post_is_not_when_connection_breaks() {
 
     let (status, body) = send(Method::POST, "order").await;
     assert!(status == 502 && body.contains("may have had an effect"), "{status} {body}");
-    assert_eq!((hits.load(SeqCst), good.hits()), (1, 0));
+    assert_eq!(hits.load(SeqCst), 1);
+    assert_eq!(good.hits(), 0);
     assert_eq!(send(Method::GET, "").await, (200, "good".into()));
     assert_eq!(send(Method::PUT, "small enough to hold").await, (200, "good".into()));
-    assert_eq!((hits.load(SeqCst), good.hits()), (3, 2));
+    assert_eq!(hits.load(SeqCst), 3);
+    assert_eq!(good.hits(), 2);
 
     let (_, metrics) = gateway.admin("/metrics").await;
     let unanswered = "swell_gateway_requests_total{service=\"shop/prod/web\",release=\"shop@1\",class=\"unanswered\"} 3";

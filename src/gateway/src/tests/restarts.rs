@@ -48,7 +48,8 @@ async fn request_waits_for_the_instance_that_replaces_the_last_one() {
         let answer = within("the answer", answers.join_next()).await;
         assert_eq!(answer.unwrap().unwrap(), (200, "new".to_owned()));
     }
-    assert_eq!((old.hits(), new.hits()), (0, 2));
+    assert_eq!(old.hits(), 0);
+    assert_eq!(new.hits(), 2);
 }
 
 #[tokio::test]

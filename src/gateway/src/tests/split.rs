@@ -282,10 +282,8 @@ async fn gateway_sets_its_cookie_in_both_arms_and_only_during_a_trial() {
         let first = scene.request("/", &[("cookie", "theme=dark")]).await;
         let set = first.headers()["set-cookie"].to_str().unwrap().to_owned();
         let (cookie, attributes) = set.split_once("; ").unwrap();
-        assert_eq!(
-            (cookie.strip_prefix("swell_user=").unwrap().len(), attributes),
-            (32, "Path=/; HttpOnly; SameSite=Lax")
-        );
+        assert_eq!(cookie.strip_prefix("swell_user=").unwrap().len(), 32);
+        assert_eq!(attributes, "Path=/; HttpOnly; SameSite=Lax");
         let second = scene.request("/", &[("cookie", &format!("theme=dark; {cookie}"))]).await;
         assert!(!second.headers().contains_key("set-cookie"));
         assert_eq!(text(first).await, text(second).await);
@@ -388,7 +386,8 @@ async fn neither_ejection_nor_retry_reaches_an_idle_release() {
             assert_eq!(scene.request("/", &[]).await.status(), 503);
         }
     }
-    assert_eq!((scene.old.hits(), scene.new.hits()), (0, 0));
+    assert_eq!(scene.old.hits(), 0);
+    assert_eq!(scene.new.hits(), 0);
 }
 
 #[tokio::test]
@@ -422,7 +421,8 @@ async fn gateway_applies_the_weight_of_its_region() {
         let scene = Scene::with(GatewayConfig { region: region.into(), ..config() }, &split).await;
         assert_eq!(scene.serves("ada").await, name);
         let report = scene.report();
-        assert_eq!((report.region.as_deref(), report.watched > Millis(0)), (reported, is_watched));
+        assert_eq!(report.region.as_deref(), reported);
+        assert_eq!(report.watched > Millis(0), is_watched);
     }
 }
 
@@ -445,7 +445,8 @@ async fn user_of_an_irreversible_release_never_reaches_the_old_one() {
         scene.apply_at(&split, &[scene.old.address], new);
         assert_eq!(scene.request("/", &[(USER, &user(&split, Arm::New))]).await.status(), 503);
     }
-    assert_eq!((scene.old.hits(), scene.counts()[0]), (0, (1, 1)));
+    assert_eq!(scene.old.hits(), 0);
+    assert_eq!(scene.counts()[0], (1, 1));
 }
 
 #[tokio::test]
@@ -484,7 +485,8 @@ async fn fuse_takes_all_users_from_a_broken_release_until_its_trial_ends() {
     }
 
     scene.apply(&Split { has_fuse: true, ..trial(100, 100) });
-    assert_eq!((scene.serves(&id).await.as_str(), scene.counts()), ("old", [(0, 0); 2]));
+    assert_eq!(scene.serves(&id).await.as_str(), "old");
+    assert_eq!(scene.counts(), [(0, 0); 2]);
     scene.apply(&Split { rollout: "r8".parse().unwrap(), ..split });
     assert_eq!(scene.serves(&id).await, "new");
 }
@@ -508,10 +510,13 @@ async fn totals_last_for_a_bake_and_marks_for_a_round() {
     let marks =
         || serde_json::to_value(scene.report().report).unwrap()["marks"].as_array().unwrap().len();
     scene.apply(&split);
-    assert_eq!((scene.counts()[0], marks()), ((1, 1), 1));
+    assert_eq!(scene.counts()[0], (1, 1));
+    assert_eq!(marks(), 1);
 
     scene.apply(&Split { rounds: 2, ..split.clone() });
-    assert_eq!((scene.counts()[0], marks(), scene.report().round), ((1, 1), 0, 2));
+    assert_eq!(scene.counts()[0], (1, 1));
+    assert_eq!(marks(), 0);
+    assert_eq!(scene.report().round, 2);
     scene.apply(&changed(Split { rounds: 3, ..split }, |trial| {
         trial.round.as_mut().unwrap().first = 3
     }));

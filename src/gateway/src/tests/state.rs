@@ -102,7 +102,8 @@ async fn routes_count_as_saved_when_they_are_on_disk() {
 
     let again = Running::with(config).await;
     let (_session, hello) = server.session().await;
-    assert_eq!((hello.state_version, hello.saved), (state_version, Some(state_version)));
+    assert_eq!(hello.state_version, state_version);
+    assert_eq!(hello.saved, Some(state_version));
     again.stop().await;
 }
 
@@ -202,14 +203,12 @@ async fn routes_come_from_whichever_server_answers() {
     let gateway = gateway_of(&[closed.local_addr().unwrap(), address]).await;
 
     let (mut session, hello) = server.session().await;
-    assert_eq!(
-        (hello.version, hello.name.as_str(), hello.zone.as_str()),
-        (PROTOCOL_VERSION, "edge-1", "a")
-    );
-    assert_eq!(
-        (hello.state_version.index, hello.hash, &hello.serves),
-        (0, RoutesHash::default(), &ServedServices::All)
-    );
+    assert_eq!(hello.version, PROTOCOL_VERSION);
+    assert_eq!(hello.name.as_str(), "edge-1");
+    assert_eq!(hello.zone.as_str(), "a");
+    assert_eq!(hello.state_version.index, 0);
+    assert_eq!(hello.hash, RoutesHash::default());
+    assert_eq!(&hello.serves, &ServedServices::All);
     assert_eq!(hello.addresses, gateway.addresses);
     let third = to(3, &[upstream.address]);
     session.route(&third).await;
@@ -217,10 +216,9 @@ async fn routes_come_from_whichever_server_answers() {
 
     drop(session);
     let (session, again) = server.session().await;
-    assert_eq!(
-        (again.state_version, again.hash, again.gateway),
-        (third.state_version, third.hash(), hello.gateway)
-    );
+    assert_eq!(again.state_version, third.state_version);
+    assert_eq!(again.hash, third.hash());
+    assert_eq!(again.gateway, hello.gateway);
     assert_eq!(gateway.get("/").await.0, 200, "the gateway serves between sessions");
     drop(session);
     let (mut session, _) = server.session().await;

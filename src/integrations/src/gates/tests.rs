@@ -96,10 +96,8 @@ async fn silent_server_ends_in_a_timeout() {
         gates.check(address, "web.shop.production", "/"),
         gates.query("up", Millis(0))
     );
-    assert_eq!(
-        (check, query),
-        (Err("no answer within 5s".to_owned()), failed("no answer within 10s"))
-    );
+    assert_eq!(check, Err("no answer within 5s".to_owned()));
+    assert_eq!(query, failed("no answer within 10s"));
 }
 
 #[tokio::test]
@@ -122,7 +120,8 @@ async fn query_is_sent_below_the_prefix_with_its_time_and_the_current_token() {
 
     let url = Url::parse(&format!("http://host{}", head.split(' ').nth(1).unwrap())).unwrap();
     let parameter = |name| url.query_pairs().find(|(key, _)| key == name).unwrap().1;
-    assert_eq!((url.path(), &*parameter("query")), ("/metrics/api/v1/query", query));
+    assert_eq!(url.path(), "/metrics/api/v1/query");
+    assert_eq!(&*parameter("query"), query);
     let at_ms: u64 = parameter("time").replace('.', "").parse().unwrap();
     assert!((before..=unix_ms()).contains(&(at_ms + 60_000)));
 }

@@ -104,7 +104,8 @@ mod tests {
     #[test]
     fn accessory_is_one_probed_instance_that_private_services_reach() {
         let service = database(FILE).service.into_values().next().unwrap();
-        assert_eq!((service.instances, service.start), (Some(1), Start::InPlace));
+        assert_eq!(service.instances, Some(1));
+        assert_eq!(service.start, Start::InPlace);
         assert!(matches!(service.health.probe(), Probe::Tcp { .. }));
         assert_eq!(service.stop.drain, Millis(0));
         assert!(PipelineFile::parse(FILE).unwrap().programs().all(Service::is_private));

@@ -387,8 +387,10 @@ mod tests {
     #[test]
     fn shares_round_as_the_planner_needs() {
         let tenth = Amount::Share(BasisPoints(1000));
-        assert_eq!((tenth.rounded_up(6), tenth.rounded_down(6)), (1, 0));
-        assert_eq!((tenth.rounded_up(50_000), tenth.rounded_down(50_000)), (5000, 5000));
+        assert_eq!(tenth.rounded_up(6), 1);
+        assert_eq!(tenth.rounded_down(6), 0);
+        assert_eq!(tenth.rounded_up(50_000), 5000);
+        assert_eq!(tenth.rounded_down(50_000), 5000);
         assert_eq!(Amount::Count(9).rounded_up(6), 6);
     }
 

@@ -245,11 +245,8 @@ async fn returning_leader_that_was_cut_off_deposes_nobody() {
     applied(&leader, "three").await;
     cluster.all_have("three").await;
     let (now, _) = cluster.leader(None).await;
-    assert_eq!(
-        (now, leader.leadership().borrow().term),
-        (second, term),
-        "its return deposes nobody"
-    );
+    assert_eq!(now, second, "its return deposes nobody");
+    assert_eq!(leader.leadership().borrow().term, term, "its return deposes nobody");
     assert!(
         cluster.nodes.values().all(|node| !names(&node.view()).contains(&"minority".to_owned()))
     );

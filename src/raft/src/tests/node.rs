@@ -40,7 +40,9 @@ async fn restarted_server_keeps_what_it_acknowledged() {
     // Raft publishes its metrics after it has answered.
     eventually("the status shows an applied entry", || node.status().applied.is_some()).await;
     let status = node.status();
-    assert_eq!((status.node_id, status.leader, &status.stopped), (1, Some(1), &None));
+    assert_eq!(status.node_id, 1);
+    assert_eq!(status.leader, Some(1));
+    assert_eq!(&status.stopped, &None);
     assert!(
         status.log_bytes > 0 && status.state_bytes > 0 && status.applied.is_some(),
         "{status:?}"
@@ -95,14 +97,16 @@ async fn waiting_proposals_are_grouped_and_answered_one_by_one() {
         .iter()
         .filter(|answer| matches!(answer, Err(ProposeError::Rejected(Rejection::Exists(_)))))
         .count();
-    assert_eq!((created, rejected), (32, 32), "of each pair one is created and the other rejected");
+    assert_eq!(created, 32, "of each pair one is created and the other rejected");
+    assert_eq!(rejected, 32, "of each pair one is created and the other rejected");
 
     let entries = node.status().last_log.unwrap() - before;
     println!("64 commands in {entries} log entries");
     assert!(entries < 32, "{entries} entries");
     let events = node.events().range(EventSeq::default(), 1000).unwrap();
     let places: BTreeSet<_> = events.iter().map(|event| event.seq).collect();
-    assert_eq!((events.len(), places.len()), (32, 32), "no two events in one place");
+    assert_eq!(events.len(), 32, "no two events in one place");
+    assert_eq!(places.len(), 32, "no two events in one place");
     node.shutdown().await.unwrap();
 }
 
@@ -231,7 +235,8 @@ async fn events_that_the_cluster_forgets_are_gone_and_the_rest_stays() {
     let node = started(dir.path()).await;
     let gone = node.events().range(EventSeq::default(), 9);
     let Err(EventsError::Gone { resume_after, .. }) = gone else { panic!("{gone:?}") };
-    assert_eq!((resume_after, &node.events().range(cut.seq, 9).unwrap()[0]), (cut.seq, &all[2]));
+    assert_eq!(resume_after, cut.seq);
+    assert_eq!(&node.events().range(cut.seq, 9).unwrap()[0], &all[2]);
     node.shutdown().await.unwrap();
 }
 

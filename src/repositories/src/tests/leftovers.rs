@@ -103,7 +103,8 @@ async fn restart_after_a_kill_removes_leftovers() {
     let sink = Arc::clone(&world.cluster) as Arc<dyn PushSink>;
     HostedRepositories::open(world.path("hosted"), sink).await.unwrap();
     let there = left.map(|path| cache.join(path).exists());
-    assert_eq!((there, halves(&world)), ([false; 4], 0));
+    assert_eq!(there, [false; 4]);
+    assert_eq!(halves(&world), 0);
     ok(world.folder.path(), &["clone", "-q", &world.url("shop"), "copy"]).await;
 }
 

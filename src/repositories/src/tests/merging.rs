@@ -29,7 +29,8 @@ async fn large_bundle_is_not_written_again_with_small_ones() {
     assert!(world.hosted.merge_bundles(&name).await.unwrap());
     assert!(!world.hosted.merge_bundles(&name).await.unwrap(), "there is nothing more to merge");
     let order = world.cluster.order.lock().unwrap().clone();
-    assert_eq!((order.len(), &order[0]), (2, &first));
+    assert_eq!(order.len(), 2);
+    assert_eq!(&order[0], &first);
     assert_eq!(std::fs::read_dir(world.path("hosted/.incoming")).unwrap().count(), 0);
 
     // The merged bundle declares its prerequisites to git.

@@ -62,7 +62,8 @@ fn range_returns_what_follows_the_cursor_also_after_a_restart() {
     assert_eq!(before.range(EventSeq::default(), 100).unwrap(), events(1..4));
     assert_eq!(seqs(&before.range(seq(1, 1), 2).unwrap()), [(2, 0), (2, 1)]);
     assert_eq!(before.range(seq(3, 1), 9).unwrap(), []);
-    assert_eq!((before.first_kept().unwrap(), before.last()), (Some(seq(1, 0)), seq(3, 1)));
+    assert_eq!(before.first_kept().unwrap(), Some(seq(1, 0)));
+    assert_eq!(before.last(), seq(3, 1));
     drop(before);
     let again = store(&dir, 1..4);
     assert_eq!(
@@ -130,7 +131,8 @@ fn forgotten_events_are_gone_and_later_ones_stay() {
     let kept = store(&dir, 2000..2001);
     let gone = kept.range(seq(7, 0), 9).unwrap_err();
     let EventsError::Gone { first_kept, resume_after } = gone else { panic!("{gone}") };
-    assert_eq!((first_kept, resume_after), (Some(seq(1500, 1)), seq(1500, 0)));
+    assert_eq!(first_kept, Some(seq(1500, 1)));
+    assert_eq!(resume_after, seq(1500, 0));
     assert_eq!(kept.first_kept().unwrap(), first_kept);
     assert_eq!(seqs(&kept.range(resume_after, 2).unwrap()), [(1500, 1), (1501, 0)]);
     let about = kept.by_subject(&subject(3000), None, false, 1).unwrap();

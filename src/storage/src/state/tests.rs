@@ -50,7 +50,8 @@ fn names(tables: &impl ReadTables) -> Vec<String> {
 fn view_stays_as_it_was_and_reopened_store_has_everything() {
     let dir = TempDir::new().unwrap();
     let state = StateStore::open(dir.path()).unwrap();
-    assert_eq!((state.view().applied(), state.current().applied()), (0, None));
+    assert_eq!(state.view().applied(), 0);
+    assert_eq!(state.current().applied(), None);
     put(&state, 3, "one");
     let before = state.view();
     assert!(
@@ -58,11 +59,10 @@ fn view_stays_as_it_was_and_reopened_store_has_everything() {
         "views between two writes share their snapshot"
     );
     put(&state, 5, "two");
-    assert_eq!((before.applied(), names(&before)), (3, vec!["one".to_owned()]));
-    assert_eq!(
-        (state.view().applied(), names(&state.view())),
-        (5, vec!["one".to_owned(), "two".to_owned()])
-    );
+    assert_eq!(before.applied(), 3);
+    assert_eq!(names(&before), vec!["one".to_owned()]);
+    assert_eq!(state.view().applied(), 5);
+    assert_eq!(names(&state.view()), vec!["one".to_owned(), "two".to_owned()]);
     drop((before, state));
 
     let state = StateStore::open(dir.path()).unwrap();
@@ -204,7 +204,8 @@ fn installed_snapshot_replaces_state_while_readers_keep_the_old_one() {
     put(&state, 2, "ours");
     let reader = state.view();
     state.install(&snapshot).unwrap();
-    assert_eq!((names(&state.view()), state.view().applied()), (vec!["theirs".to_owned()], 9));
+    assert_eq!(names(&state.view()), vec!["theirs".to_owned()]);
+    assert_eq!(state.view().applied(), 9);
     assert_eq!(names(&reader), ["ours"], "who reads the former state still does");
     assert_eq!(fs::read_dir(&ours).unwrap().count(), 2);
     drop(reader);
@@ -218,10 +219,8 @@ fn installed_snapshot_replaces_state_while_readers_keep_the_old_one() {
     // A crash between copying and renaming leaves such a directory.
     fs::create_dir(ours.join("coming-3")).unwrap();
     let state = StateStore::open(&ours).unwrap();
-    assert_eq!(
-        (names(&state.view()), state.view().applied()),
-        (vec!["more".to_owned(), "theirs".to_owned()], 10)
-    );
+    assert_eq!(names(&state.view()), vec!["more".to_owned(), "theirs".to_owned()]);
+    assert_eq!(state.view().applied(), 10);
     assert_eq!(fs::read_dir(&ours).unwrap().count(), 1);
 }
 

@@ -91,10 +91,8 @@ fn killed_instance_is_started_again_and_tells_nothing_of_its_release() {
     assert!(!is_serving(&world.view()));
 
     world.rest();
-    assert_eq!(
-        (&world.steps[..], progress(&world.view()).0),
-        (&[Step::Restart(1)][..], Progress::Healthy)
-    );
+    assert_eq!(&world.steps[..], &[Step::Restart(1)][..]);
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
 
     // An instance that does not come back counts as unhealthy.
     world.broken.insert(1);

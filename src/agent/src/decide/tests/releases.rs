@@ -99,7 +99,8 @@ fn target_that_moves_to_another_environment_replaces_its_instance_though_the_rel
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
     let running: Vec<_> =
         world.journal.instances.iter().map(|instance| &instance.environment).collect();
-    assert_eq!((running, world.fetches), (vec![&environment], 1), "the release was on the disk");
+    assert_eq!(running, vec![&environment], "the release was on the disk");
+    assert_eq!(world.fetches, 1, "the release was on the disk");
 }
 
 #[test]

@@ -79,10 +79,8 @@ fn going_back_in_vain() -> World {
 #[test]
 fn switch_keeps_the_named_service_warm_and_replaces_the_worker() {
     let world = warm(true);
-    assert_eq!(
-        (states(&world, "api"), states(&world, "worker")),
-        (vec![(1, Warm), (2, Serving)], vec![(2, Serving)])
-    );
+    assert_eq!(states(&world, "api"), vec![(1, Warm), (2, Serving)]);
+    assert_eq!(states(&world, "worker"), vec![(2, Serving)]);
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
 
@@ -105,15 +103,14 @@ fn warm_instance_that_dies_is_restarted_and_tells_nothing_of_the_desired_release
     let mut world = warm(false);
     world.die(OLD);
     assert_eq!(states(&world, "api"), [(1, Unhealthy), (2, Serving)]);
-    assert_eq!((progress(&world.view()).0, is_serving(&world.view())), (Progress::Healthy, true));
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
+    assert!(is_serving(&world.view()));
     assert_eq!(world.reconcile(), Some(world.now + TIMING.restart_first.0));
     world.rest();
     assert_eq!(world.steps, [Step::Restart(OLD)]);
     world.die(2);
-    assert_eq!(
-        (states(&world, "api"), is_serving(&world.view())),
-        (vec![(1, Warm), (2, Unhealthy)], false)
-    );
+    assert_eq!(states(&world, "api"), vec![(1, Warm), (2, Unhealthy)]);
+    assert!(!is_serving(&world.view()));
 }
 
 #[test]
@@ -153,10 +150,8 @@ fn warm_instance_gives_way_to_a_restart() {
     let mut world = warm(false);
     world.journal.begin_restart(1);
     world.rest();
-    assert_eq!(
-        (states(&world, "api"), progress(&world.view()).0),
-        (vec![(2, Serving)], Progress::Healthy)
-    );
+    assert_eq!(states(&world, "api"), vec![(2, Serving)]);
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
 
 #[test]
@@ -183,16 +178,12 @@ fn going_back_survives_a_single_failed_probe() {
 #[test]
 fn going_back_keeps_the_instance_serving_while_its_worker_fails() {
     let mut world = going_back_in_vain();
-    assert_eq!(
-        (states(&world, "api"), progress(&world.view()).0),
-        (vec![(1, Serving), (2, Serving)], Progress::Failed)
-    );
+    assert_eq!(states(&world, "api"), vec![(1, Serving), (2, Serving)]);
+    assert_eq!(progress(&world.view()).0, Progress::Failed);
     world.mend();
     world.rest();
-    assert_eq!(
-        (states(&world, "api"), states(&world, "worker")),
-        (vec![(1, Serving)], vec![(1, Serving)])
-    );
+    assert_eq!(states(&world, "api"), vec![(1, Serving)]);
+    assert_eq!(states(&world, "worker"), vec![(1, Serving)]);
     assert_eq!(world.journal.instance(OLD).unwrap().restarts, 0);
 }
 
@@ -209,10 +200,8 @@ fn instance_that_was_taken_back_is_warm_again_when_its_successor_is_desired_agai
     let mut world = going_back_in_vain();
     desire(&mut world, beside(release(2, true), 1));
     world.rest();
-    assert_eq!(
-        (states(&world, "api"), progress(&world.view()).0),
-        (vec![(1, Warm), (2, Serving)], Progress::Healthy)
-    );
+    assert_eq!(states(&world, "api"), vec![(1, Warm), (2, Serving)]);
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
 
 #[test]
@@ -254,12 +243,11 @@ fn going_back_replaces_an_instance_with_a_revoked_secret_without_an_interruption
     world.fetching = None;
     world.journal.instance_mut(OLD).unwrap().is_outdated = true;
     run_with_old_api_routed(&mut world, |world| world.journal.instance(3).is_some());
-    assert_eq!(
-        (states(&world, "api"), progress(&world.view()).0),
-        (vec![(1, Serving), (1, Starting)], Progress::Starting)
-    );
+    assert_eq!(states(&world, "api"), vec![(1, Serving), (1, Starting)]);
+    assert_eq!(progress(&world.view()).0, Progress::Starting);
     world.rest();
-    assert_eq!((world.journal.staying(), progress(&world.view()).0), (vec![3], Progress::Healthy));
+    assert_eq!(world.journal.staying(), vec![3]);
+    assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
 
 #[test]

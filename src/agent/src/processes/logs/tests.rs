@@ -117,7 +117,8 @@ fn filter_covers_running_and_ended_processes() {
     let began = Some(Timestamp(250));
     let counted =
         target.read(&mut LogScan { skip: LogScan::COUNT, began, ..LogScan::default() }, 999);
-    assert_eq!((counted.skipped, counted.texts.len()), (3, 0));
+    assert_eq!(counted.skipped, 3);
+    assert_eq!(counted.texts.len(), 0);
 }
 
 #[test]

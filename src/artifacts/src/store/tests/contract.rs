@@ -31,10 +31,8 @@ pub(super) async fn check(one: &dyn ContentStore, two: &dyn ContentStore) {
     ));
     assert!(matches!(one.put(broken_after(vec![1; 9]), None).await, Err(StoreError::Incoming(_))));
     assert!(matches!(read(two, unknown, 0..1).await, Err(StoreError::NotFound(_))));
-    assert_eq!(
-        (two.stat(unknown).await.unwrap(), two.scrub(unknown).await.unwrap()),
-        (None, Scrubbed::Missing)
-    );
+    assert_eq!(two.stat(unknown).await.unwrap(), None);
+    assert_eq!(two.scrub(unknown).await.unwrap(), Scrubbed::Missing);
     assert!(!two.lease(unknown).await.unwrap() && !two.delete(unknown).await.unwrap());
     assert_eq!(two.list(None, 9).await.unwrap(), []);
 
@@ -60,10 +58,8 @@ pub(super) async fn check(one: &dyn ContentStore, two: &dyn ContentStore) {
             Err(StoreError::Leased { .. })
         ));
         assert!(two.delete(digest).await.unwrap() && !one.delete(digest).await.unwrap());
-        assert_eq!(
-            (one.stat(digest).await.unwrap(), one.list(None, 9).await.unwrap().len()),
-            (None, all.len())
-        );
+        assert_eq!(one.stat(digest).await.unwrap(), None);
+        assert_eq!(one.list(None, 9).await.unwrap().len(), all.len());
         assert!(one.lease(digest).await.unwrap(), "a lease restores it");
         assert_eq!(two.scrub(digest).await.unwrap(), Scrubbed::Intact);
         all.push(stored);

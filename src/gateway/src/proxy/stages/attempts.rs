@@ -250,7 +250,8 @@ mod tests {
         assert_eq!(fixture.proxy.meters.retries.load(Relaxed), 1);
 
         let totals = &fixture.proxy.meters.recent()[0].totals;
-        assert_eq!((totals.requests, totals.errors), (1, 1), "a request counts once");
+        assert_eq!(totals.requests, 1, "a request counts once");
+        assert_eq!(totals.errors, 1, "a request counts once");
     }
 
     #[tokio::test]

@@ -99,7 +99,8 @@ async fn failure_is_reported_with_its_route_and_id_but_without_its_path() {
 
     let report = scene.report().report;
     let (route, orders) = report.routes().next().unwrap();
-    assert_eq!((route.as_str(), orders.new.errors), ("GET /orders/:id", 1));
+    assert_eq!(route.as_str(), "GET /orders/:id");
+    assert_eq!(orders.new.errors, 1);
     assert!(response.contains(orders.failures.request_ids().next().unwrap()));
     assert!(!format!("{report:?}").contains("secret"));
 }
@@ -221,5 +222,6 @@ async fn stranger_among_many_addresses_cannot_blow_the_fuse() {
         scene.ask("/", &[(USER, &regular), ("x-forwarded-for", &format!("10.0.0.{host}"))]).await;
     }
     scene.fail_new_users(&split).await;
-    assert_eq!((scene.report().is_fuse_blown, scene.figures().errors), (false, 1));
+    assert!(!scene.report().is_fuse_blown);
+    assert_eq!(scene.figures().errors, 1);
 }

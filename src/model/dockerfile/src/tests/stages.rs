@@ -72,5 +72,6 @@ fn summary_needs_no_base_images() {
 fn summary_without_a_runner_follows_a_stage_that_is_chosen_by_architecture() {
     let text = "FROM --platform=arm64 os AS on-amd64\nFROM on-$TARGETARCH";
     let summary = Dockerfile::parse(text).unwrap().summary(&Options::default());
-    assert_eq!((summary.base.as_deref(), summary.refusal), (Some("os"), None));
+    assert_eq!(summary.base.as_deref(), Some("os"));
+    assert_eq!(summary.refusal, None);
 }

@@ -83,7 +83,8 @@ fn proxies_and_the_order_of_stages_do_not_change_a_fingerprint() {
 fn sources_stay_inside_their_tree_and_destinations_are_absolute() {
     let several = copy("WORKDIR /w\nCOPY --chown=$UID:0 ../../etc /a/ . \"b c\" to");
     assert_eq!(several.sources, ["etc", "a", "", "b c"]);
-    assert_eq!((several.destination.as_str(), several.into_directory), ("/w/to", true));
+    assert_eq!(several.destination.as_str(), "/w/to");
+    assert!(several.into_directory);
     assert_eq!(several.chown.unwrap(), "7:0");
     for (destination, is_directory) in [("a", false), ("a/", true), (".", true), ("a/.", true)] {
         assert_eq!(copy(&format!(r#"COPY ["x", "{destination}"]"#)).into_directory, is_directory);

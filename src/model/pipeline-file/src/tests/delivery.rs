@@ -41,14 +41,10 @@ gates = [
 
     let file = parse(&text(WEB, deploy));
     let deploy = file.deploy_to(&"x".parse().unwrap());
-    assert_eq!(
-        (deploy.keep_warm, deploy.analysis.unwrap().inconclusive),
-        (Millis::from_secs(600), Inconclusive::Proceed)
-    );
-    assert_eq!(
-        (deploy.gates[2].compare, deploy.gates[2].on_failure()),
-        (Some(Compare::NotHigher), OnFailure::Pause)
-    );
+    assert_eq!(deploy.keep_warm, Millis::from_secs(600));
+    assert_eq!(deploy.analysis.unwrap().inconclusive, Inconclusive::Proceed);
+    assert_eq!(deploy.gates[2].compare, Some(Compare::NotHigher));
+    assert_eq!(deploy.gates[2].on_failure(), OnFailure::Pause);
     assert_eq!(file.service_of(&deploy.gates[0]).unwrap().as_str(), "web");
 }
 

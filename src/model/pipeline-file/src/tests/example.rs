@@ -16,8 +16,10 @@ fn share(basis_points: u32) -> Amount {
 fn the_example_says_what_it_seems_to_say() {
     let file = parse(EXAMPLE);
     assert_eq!(file.paths, ["services/shop/**", "libs/**"]);
-    assert_eq!((&file.build.image, &file.build.network), (&Image::Host, &Network::None));
-    assert_eq!((file.build.cpu, file.build.memory), (Thousandths(2000), ByteSize(4 << 30)));
+    assert_eq!(&file.build.image, &Image::Host);
+    assert_eq!(&file.build.network, &Network::None);
+    assert_eq!(file.build.cpu, Thousandths(2000));
+    assert_eq!(file.build.memory, ByteSize(4 << 30));
     assert_eq!(file.build.timeout, Millis::from_secs(1800));
     assert_eq!(file.package.as_ref().unwrap().run, "make install prefix=$OUT");
 
@@ -32,19 +34,22 @@ fn the_example_says_what_it_seems_to_say() {
         api.health.probe(),
         Probe::Http { port: &"http".parse().unwrap(), path: "/healthz" }
     );
-    assert_eq!((api.stop.signal, api.stop.drain), (Signal::Term, Millis::from_secs(10)));
+    assert_eq!(api.stop.signal, Signal::Term);
+    assert_eq!(api.stop.drain, Millis::from_secs(10));
     assert_eq!(api.secrets["TLS_KEY"], SecretUse::File("tls_key".to_owned()));
 
     let production = "production".parse().unwrap();
     let deploy = file.deploy_to(&production);
     assert_eq!(deploy.strategy, Strategy::Canary);
     assert_eq!(deploy.waves, [Amount::Count(1), share(1000), share(5000), share(10_000)]);
-    assert_eq!((deploy.order.clone(), deploy.spread), (Order::Region, Spread::Zone));
+    assert_eq!(deploy.order.clone(), Order::Region);
+    assert_eq!(deploy.spread, Spread::Zone);
 
     let branches = ["main", "mainly", "release/2/x", "release/2"];
     assert_eq!(branches.map(|branch| deploy.is_automatic_for(branch)), [true, false, false, true]);
     let env = file.env_of(&"api".parse().unwrap(), &production);
-    assert_eq!((env["LOG"].as_str(), env["LISTEN"].as_str()), ("warn", "0.0.0.0:${port.http}"));
+    assert_eq!(env["LOG"].as_str(), "warn");
+    assert_eq!(env["LISTEN"].as_str(), "0.0.0.0:${port.http}");
 }
 
 #[test]
@@ -63,10 +68,12 @@ fn little_is_needed() {
         web.health,
         Health { port: Some(http.clone()), http: Some("/".to_owned()), ..Health::default() }
     );
-    assert_eq!((web.start, web.stop.drain), (Start::Beside, Millis::from_secs(10)));
+    assert_eq!(web.start, Start::Beside);
+    assert_eq!(web.stop.drain, Millis::from_secs(10));
 
     let deploy = file.deploy_to(&"anywhere".parse().unwrap());
-    assert_eq!((deploy.bake, deploy.max_unavailable), (Millis::from_secs(300), share(1000)));
+    assert_eq!(deploy.bake, Millis::from_secs(300));
+    assert_eq!(deploy.max_unavailable, share(1000));
     assert_eq!(parse(""), PipelineFile::default());
 }
 
@@ -94,7 +101,8 @@ fn defaults_follow_what_is_said() {
     );
     assert_eq!(file.service[&"b".parse().unwrap()].stop.drain, Millis(0));
     let deploy = file.deploy_to(&"test".parse().unwrap());
-    assert_eq!((deploy.bake, deploy.waves), (Millis(0), vec![share(10_000)]));
+    assert_eq!(deploy.bake, Millis(0));
+    assert_eq!(deploy.waves, vec![share(10_000)]);
 }
 
 #[test]
@@ -103,7 +111,8 @@ fn service_has_the_user_folders_and_signal_that_are_written() {
         "[service.a]\ncommand = ['a']\nuser = 'www-data'\ndata = ['state', '/srv/a']\nstop.signal = 'QUIT'",
     );
     let service = &file.service[&"a".parse().unwrap()];
-    assert_eq!((service.user.as_deref(), service.stop.signal.name()), (Some("www-data"), "QUIT"));
+    assert_eq!(service.user.as_deref(), Some("www-data"));
+    assert_eq!(service.stop.signal.name(), "QUIT");
     assert_eq!(service.data, ["state", "/srv/a"]);
 }
 
@@ -145,7 +154,9 @@ fn state_keeps_it_whole_in_any_encoding() {
         rmp_serde::to_vec_named(&Around(1, file.clone(), 2)).unwrap(),
     ] {
         let back: Around = rmp_serde::from_slice(&bytes).unwrap();
-        assert_eq!((back.0, &back.1, back.2), (1, &file, 2));
+        assert_eq!(back.0, 1);
+        assert_eq!(&back.1, &file);
+        assert_eq!(back.2, 2);
         assert!(bytes.len() < 4096, "{} bytes", bytes.len());
     }
     let json = serde_json::to_string(&file).unwrap();
@@ -159,10 +170,8 @@ fn json_keeps_an_image_a_network_and_a_size_that_is_not_round() {
     ))
     .unwrap();
     let build = serde_json::from_str::<PipelineFile>(&json).unwrap().build;
-    assert_eq!(
-        (build.image, build.memory),
-        (Image::Oci("debian:13".to_owned()), ByteSize(1_500_000_000))
-    );
+    assert_eq!(build.image, Image::Oci("debian:13".to_owned()));
+    assert_eq!(build.memory, ByteSize(1_500_000_000));
     assert_eq!(build.network, Network::Allow(vec!["a.test:443".parse().unwrap()]));
 }
 
@@ -207,7 +216,8 @@ fn an_older_or_newer_version_can_read_it() {
         .unwrap();
 
     let file: PipelineFile = rmp_serde::from_slice(&bytes).unwrap();
-    assert_eq!((file.paths, file.build.run.as_deref()), (vec!["a/**".to_owned()], Some("make")));
+    assert_eq!(file.paths, vec!["a/**".to_owned()]);
+    assert_eq!(file.build.run.as_deref(), Some("make"));
     assert_eq!(
         file.build.memory,
         ByteSize(2 << 30),

@@ -322,7 +322,9 @@ fn malformed_unit_user_or_data_folder_is_refused() {
 #[test]
 fn value_of_several_lines_is_marked_to_the_end_of_its_first() {
     let found = PipelineFile::parse("[build]\ncpu = [1,\n2]\n").unwrap_err();
-    assert_eq!((found[0].line, found[0].column, found[0].end_column), (2, 7, 10));
+    assert_eq!(found[0].line, 2);
+    assert_eq!(found[0].column, 7);
+    assert_eq!(found[0].end_column, 10);
 }
 
 #[test]
@@ -403,7 +405,8 @@ fn build_reaches_only_single_hosts() {
         Network::Allow(vec!["a.test:443".parse().unwrap()]),
         "each once"
     );
-    assert_eq!((read("\"none\"").unwrap(), read("[]").unwrap()), (Network::None, Network::None));
+    assert_eq!(read("\"none\"").unwrap(), Network::None);
+    assert_eq!(read("[]").unwrap(), Network::None);
     assert_eq!(read("'packages'").unwrap(), Network::Packages(Vec::new()));
     let both = read("['a.test', 'packages']").unwrap();
     assert_eq!(both, Network::Packages(vec!["a.test:443".parse().unwrap()]));
