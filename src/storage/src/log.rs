@@ -206,7 +206,7 @@ impl RaftLog {
         done: Done,
     ) -> Result<(), StorageError> {
         let shared = self.shared();
-        if let Ok(mut failed) = shared.failed.try_lock() {
+        if let Some(mut failed) = shared.failed.try_lock() {
             let mut state = shared.state();
             if state.queued == 0 {
                 let change = shared.appended(&mut state, entries)?;

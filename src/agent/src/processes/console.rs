@@ -6,7 +6,7 @@ use std::{
 };
 
 use nix::fcntl::OFlag;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 use crate::state::attempt_key::AttemptKey;
@@ -34,13 +34,13 @@ struct InputPipe {
 impl Console {
     /// Passes input to the named pipe at `path` from now on.
     pub fn connect(&self, path: PathBuf) {
-        lock(&self.input).path = Some(path);
+        self.input.lock().path = Some(path);
     }
 
     /// Writes as many of `bytes` as the pipe accepts. Returns the total number of input bytes
     /// accepted so far.
     fn write(&self, offset: u64, bytes: &[u8], is_last: bool) -> Option<u64> {
-        let input = &mut *lock(&self.input);
+        let input = &mut *self.input.lock();
         if let Some(path) = &input.path {
             // Opening fails until the shim reads the pipe, so neither input nor its end can be
             // lost.
@@ -72,18 +72,18 @@ pub(crate) struct Consoles(Mutex<BTreeMap<AttemptKey, Arc<Console>>>);
 
 impl Consoles {
     pub fn open(&self, key: AttemptKey) -> Arc<Console> {
-        Arc::clone(lock(&self.0).entry(key).or_default())
+        Arc::clone(self.0.lock().entry(key).or_default())
     }
 
     pub fn close(&self, key: AttemptKey) {
-        lock(&self.0).remove(&key);
+        self.0.lock().remove(&key);
     }
 
     /// Answers a server's request. None where the attempt does not run here, or takes no input now.
     pub async fn exchange(&self, exchange: TaskExchange) -> Option<OutputPart> {
         let (TaskExchange::Read { id, attempt, .. } | TaskExchange::Write { id, attempt, .. }) =
             exchange;
-        let console = lock(&self.0).get(&AttemptKey { task: id, attempt }).cloned()?;
+        let console = self.0.lock().get(&AttemptKey { task: id, attempt }).cloned()?;
         match exchange {
             TaskExchange::Read { offset, .. } => {
                 let mut output = console.output.subscribe();
@@ -102,8 +102,4 @@ impl Consoles {
             }),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -92,7 +92,7 @@ impl Monitor {
         shim: &Path,
         instance: &Instance,
     ) {
-        lock(&self.started).push(Process {
+        self.started.lock().push(Process {
             folder: folder.to_owned(),
             shim: shim.to_owned(),
             deployment: deployment.clone(),
@@ -150,7 +150,7 @@ impl Monitor {
 
     /// See [`UsageSamples::answer`]. Does not block.
     pub fn usage(&self, query: UsageQuery) -> Vec<(ServiceKey, Usage)> {
-        lock(&self.samples).answer(query, Instant::now())
+        self.samples.lock().answer(query, Instant::now())
     }
 
     fn read_all(&self) {
@@ -166,13 +166,13 @@ impl Monitor {
                 process.sample(&mut readings);
             }
         }
-        lock(&self.samples).record(readings, Instant::now());
+        self.samples.lock().record(readings, Instant::now());
     }
 
     /// Locks the deployments, and adds the processes that have begun.
     fn current(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Vec<MonitoredRelease>>> {
-        let mut deployments = lock(&self.deployments);
-        let started = std::mem::take(&mut *lock(&self.started));
+        let mut deployments = self.deployments.lock();
+        let started = std::mem::take(&mut *self.started.lock());
         for mut process in started {
             let spec = ShimSpec::read(&process.shim).ok();
             process.cgroup = spec.and_then(|spec| Cgroup::new(&spec.cgroup).ok());
@@ -276,8 +276,4 @@ impl Process {
             memory_bytes: cgroup.anonymous_bytes()?,
         })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

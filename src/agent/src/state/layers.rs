@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use swell_artifacts::image::LayerPlan;
 use swell_sandbox::layer_root::write_layer;
@@ -49,7 +49,7 @@ impl Layers {
     /// Sets the layers that `owner` keeps, whether or not they are unpacked yet. Returns whether
     /// the owner gave up any layer.
     pub fn keep(&self, owner: &impl ToString, names: BTreeSet<String>) -> bool {
-        let mut kept = lock(&self.kept);
+        let mut kept = self.kept.lock();
         let before = if names.is_empty() {
             kept.remove(&owner.to_string())
         } else {
@@ -75,7 +75,7 @@ impl Layers {
     /// Unpacks `archive` as layer `index` of `image`. The lower layers must already be unpacked.
     /// Blocking.
     pub fn unpack(&self, image: &Image, index: usize, archive: &Path) -> io::Result<()> {
-        let _turn = lock(&self.turn);
+        let _turn = self.turn.lock();
         let names = names(image);
         let scratch = self.folder.join(SCRATCH);
         if self.has(&names[index]) {
@@ -105,11 +105,11 @@ impl Layers {
 
     /// Removes the layers that no pipeline keeps. Blocking.
     pub fn sweep(&self) -> io::Result<()> {
-        let _turn = lock(&self.turn);
+        let _turn = self.turn.lock();
         let scratch = self.folder.join(SCRATCH);
         remove_tree(&scratch)?;
         for name in self.list() {
-            let kept = lock(&self.kept);
+            let kept = self.kept.lock();
             if !kept.values().any(|names| names.contains(&name)) {
                 fs::rename(self.folder.join(name), &scratch)?;
                 drop(kept);
@@ -126,8 +126,4 @@ impl Layers {
         let entries: Vec<_> = fs::read_dir(&self.folder).into_iter().flatten().flatten().collect();
         entries.into_iter().filter_map(|entry| entry.file_name().into_string().ok())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -103,7 +103,7 @@ impl TokenUses {
         peer: &Arc<Peer>,
         needs_majority: bool,
     ) -> TokenUse {
-        let mut uses = lock(&self.uses);
+        let mut uses = self.uses.lock();
         uses.next_number += 1;
         let number = uses.next_number;
         if admission.sender.role.is_person() {
@@ -119,7 +119,7 @@ impl TokenUses {
 
 impl Drop for TokenUse {
     fn drop(&mut self) {
-        let mut uses = lock(&self.uses);
+        let mut uses = self.uses.lock();
         uses.needing_majority.remove(&self.number);
         uses.of_people.remove(&(self.token, self.number));
         if let Some(Use { due, .. }) = uses.by_token.remove(&(self.token, self.number)) {
@@ -134,7 +134,8 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
         timeout(EXPIRY_EVERY, feed.next_chunk(FEED_ITEMS_MAX)).await.unwrap_or(Some(Vec::new()))
     {
         let now = node.now();
-        let mut due: BTreeSet<TokenId> = lock(&uses)
+        let mut due: BTreeSet<TokenId> = uses
+            .lock()
             .by_due
             .iter()
             .take_while(|(at, ..)| *at <= now)
@@ -143,7 +144,7 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
         for item in items {
             match item {
                 FeedItem::StartOver(_) => {
-                    due.extend(lock(&uses).by_token.keys().map(|(token, _)| *token))
+                    due.extend(uses.lock().by_token.keys().map(|(token, _)| *token))
                 }
                 FeedItem::Applied(batch) => {
                     due.extend(batch.events.iter().flat_map(|event| affected_by(event, &uses)))
@@ -157,7 +158,7 @@ async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses
         }
 
         if !sessions.may_serve() {
-            let cut = std::mem::take(&mut lock(&uses).needing_majority);
+            let cut = std::mem::take(&mut uses.lock().needing_majority);
             for peer in cut.values().filter_map(Weak::upgrade) {
                 peer.cut();
             }
@@ -176,7 +177,7 @@ fn affected_by(event: &Event, uses: &Mutex<Uses>) -> Vec<TokenId> {
         _ => return Vec::new(),
     }
 
-    let uses = lock(uses);
+    let uses = uses.lock();
     let affected =
         uses.of_people.iter().filter(|(_, person)| is_about_everyone || **person == event.subject);
     affected.map(|((token, _), _)| *token).collect()
@@ -204,7 +205,7 @@ fn check(node: &Node, uses: &Mutex<Uses>, id: TokenId, now: Timestamp) {
     let mut is_in_use = false;
     let mut cut = Vec::new();
     {
-        let Uses { by_token, by_due, .. } = &mut *lock(uses);
+        let Uses { by_token, by_due, .. } = &mut *uses.lock();
         for (&(_, number), Use { due, admission, peer }) in
             by_token.range_mut((id, 0)..=(id, u64::MAX))
         {
@@ -237,8 +238,4 @@ async fn renew(node: Node, token: TokenId) {
     if let Err(error) = node.propose(Proposal::new(action, Principal::system("server"))).await {
         tracing::warn!(%token, %error, "failed to renew the token of a machine, trying again later");
     }
-}
-
-fn lock(uses: &Mutex<Uses>) -> MutexGuard<'_, Uses> {
-    uses.lock()
 }

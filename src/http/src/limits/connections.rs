@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +36,7 @@ impl Connections {
 
     /// Closes the `count` connections that have waited the longest.
     pub fn shed(&self, count: usize) {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         for _ in 0..count {
             let Some((_, evicted)) = waiting.places.pop_first() else { return };
             evicted.cancel();
@@ -44,7 +44,7 @@ impl Connections {
     }
 
     fn wait(&self, evicted: CancellationToken) -> u64 {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         waiting.next_place += 1;
         let place = waiting.next_place;
         waiting.places.insert(place, evicted);
@@ -58,7 +58,7 @@ impl Connections {
     }
 
     fn leave(&self, place: u64) {
-        lock(&self.waiting).places.remove(&place);
+        self.waiting.lock().places.remove(&place);
     }
 }
 
@@ -98,17 +98,17 @@ impl Connection {
 
     /// Whether the connection has carried any request.
     pub fn has_asked(&self) -> bool {
-        lock(&self.state).has_asked
+        self.state.lock().has_asked
     }
 
     /// Whether a request is in progress.
     pub fn is_busy(&self) -> bool {
-        lock(&self.state).in_flight > 0
+        self.state.lock().in_flight > 0
     }
 
     /// Counts a request as in progress until the returned guard is dropped.
     pub fn begin(self: &Arc<Self>) -> UnderWay {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.in_flight += 1;
         state.has_asked = true;
         if let Some(place) = state.place.take() {
@@ -118,7 +118,7 @@ impl Connection {
     }
 
     fn end(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.in_flight -= 1;
         if state.in_flight == 0 {
             state.place = Some(self.connections.wait(self.evicted.clone()));
@@ -128,7 +128,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        if let Some(place) = lock(&self.state).place.take() {
+        if let Some(place) = self.state.lock().place.take() {
             self.connections.leave(place);
         }
     }
@@ -150,10 +150,6 @@ impl Drop for UnderWay {
             connection.end();
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]
@@ -196,7 +192,7 @@ mod tests {
         drop(busy);
         connections.shed(1);
         assert!(third.evicted.is_cancelled());
-        assert!(lock(&connections.waiting).places.is_empty());
+        assert!(connections.waiting.lock().places.is_empty());
     }
 
     #[test]
@@ -204,6 +200,6 @@ mod tests {
         let connections = Arc::new(Connections::new(1, Arc::new(Semaphore::new(0))));
         let connection = Connection::accept(&connections);
         connection.begin().forever();
-        assert!(connection.is_busy() && lock(&connections.waiting).places.is_empty());
+        assert!(connection.is_busy() && connections.waiting.lock().places.is_empty());
     }
 }

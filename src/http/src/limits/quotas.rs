@@ -15,7 +15,7 @@ use hyper::{
     StatusCode,
     header::{HeaderValue, RETRY_AFTER},
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::{
     limits::request_classes::{Limits, RequestClass},
@@ -147,7 +147,7 @@ impl Quotas {
         now: Instant,
     ) -> Result<Share, Exceeded> {
         let shared = self.account(sender, class, now);
-        let mut account = lock(&shared);
+        let mut account = shared.lock();
         let in_flight = account.in_flight[class as usize];
         if concurrency.is_some_and(|concurrency| in_flight >= concurrency.max(1)) {
             return Err(Exceeded::Concurrency { class, in_flight });
@@ -179,11 +179,11 @@ impl Quotas {
             None
         };
         let key = self.hasher.hash_one(sender.map(|sender| (sender.role, &sender.name, token)));
-        let mut accounts = lock(&self.accounts);
+        let mut accounts = self.accounts.lock();
         if accounts.by_sender.len() >= ACCOUNTS_MIN.max(2 * accounts.active) {
-            accounts
-                .by_sender
-                .retain(|_, account| Arc::strong_count(account) > 1 || lock(account).paid_at > now);
+            accounts.by_sender.retain(|_, account| {
+                Arc::strong_count(account) > 1 || account.lock().paid_at > now
+            });
             accounts.active = accounts.by_sender.len();
         }
 
@@ -207,7 +207,7 @@ impl Share {
     /// work may be done. This does not use the burst allowance, which remains for the sender's
     /// other requests.
     pub fn reserve(&self, now: Instant) -> Instant {
-        let mut account = lock(&self.account);
+        let mut account = self.account.lock();
         let turn = account.paid_at.max(now);
         account.paid_at = turn + self.cost;
         turn
@@ -216,12 +216,8 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        lock(&self.account).in_flight[self.class as usize] -= 1;
+        self.account.lock().in_flight[self.class as usize] -= 1;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]
@@ -309,7 +305,7 @@ mod tests {
         for number in 0..5000 {
             quotas.admit(Some(&viewer(&number.to_string())), Read, now + number * BURST).unwrap();
         }
-        assert!(lock(&quotas.accounts).by_sender.len() <= ACCOUNTS_MIN);
+        assert!(quotas.accounts.lock().by_sender.len() <= ACCOUNTS_MIN);
         assert!(quotas.admit(Some(&viewer("eve")), Read, now).is_err());
     }
 }

@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Semaphore, oneshot},
@@ -103,7 +103,7 @@ impl LogRelay {
         deployment: DeploymentId,
         service: Option<ServiceName>,
     ) -> Option<LogReader> {
-        let mut readers = lock(&self.readers);
+        let mut readers = self.readers.lock();
         if readers.len() >= READERS_MAX
             || readers.iter().filter(|reader| **reader == name).count() >= READERS_OF_ONE_MAX
         {
@@ -116,7 +116,7 @@ impl LogRelay {
     /// Consumes a ticket, and returns the channel for its page. `None` if nobody waits for that
     /// page.
     pub fn redeem(&self, ticket: u128) -> Option<oneshot::Sender<LogPage>> {
-        lock(&self.tickets).remove(&ticket)
+        self.tickets.lock().remove(&ticket)
     }
 
     /// Passes `exchange` to the agent of `target`. Returns `None` if the agent does not respond, or
@@ -152,7 +152,7 @@ impl LogRelay {
 
         let ticket = u128::from_le_bytes(random);
         let (sender, page) = oneshot::channel();
-        lock(&self.tickets).insert(ticket, sender);
+        self.tickets.lock().insert(ticket, sender);
         let _issued = Issued(self, ticket);
         let request = LogRequest { ticket, deployment, service: service.clone(), start };
         if !self.sessions.request_logs(target, request) {
@@ -212,7 +212,7 @@ impl LogReader {
 
 impl Drop for LogReader {
     fn drop(&mut self) {
-        let mut readers = lock(&self.relay.readers);
+        let mut readers = self.relay.readers.lock();
         if let Some(place) = readers.iter().position(|reader| *reader == self.name) {
             readers.swap_remove(place);
         }
@@ -221,10 +221,6 @@ impl Drop for LogReader {
 
 impl Drop for Issued<'_> {
     fn drop(&mut self) {
-        lock(&self.0.tickets).remove(&self.1);
+        self.0.tickets.lock().remove(&self.1);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

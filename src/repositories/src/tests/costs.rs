@@ -78,7 +78,7 @@ async fn nothing_is_kept_of_repositories_that_do_not_exist() {
         let asked = world.hosted.refresh(&format!("unknown-{number}").parse().unwrap()).await;
         assert!(matches!(asked, Err(GitError::NoRepository { .. })), "{asked:?}");
     }
-    assert_eq!(world.hosted.caches.lock().unwrap().len(), 0);
+    assert_eq!(world.hosted.caches.lock().len(), 0);
     // The leftover cache of a removed repository is deleted.
     let left = world.path("hosted/gone.git");
     std::fs::create_dir(&left).unwrap();

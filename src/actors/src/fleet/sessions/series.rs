@@ -19,7 +19,7 @@ pub struct BakeSeries(Arc<Mutex<Points>>);
 impl BakeSeries {
     /// Locks the assessments, so that the caller can add to them.
     pub fn points(&self) -> MutexGuard<'_, Points> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 
@@ -31,7 +31,7 @@ impl RunningSeries {
     /// Begins the series for the current step of `rollout`, replacing any earlier series.
     pub fn begin(&self, rollout: RolloutId) -> BakeSeries {
         let points = Arc::default();
-        let mut running = lock(&self.0);
+        let mut running = self.0.lock();
         running.retain(|_, points| points.strong_count() > 0);
         running.insert(rollout, Arc::downgrade(&points));
         BakeSeries(points)
@@ -39,15 +39,11 @@ impl RunningSeries {
 
     /// The assessments so far. Empty if this server does not watch that bake.
     pub fn of(&self, key: &SeriesKey) -> Vec<SeriesPoint> {
-        let points = lock(&self.0).get(&key.rollout).and_then(Weak::upgrade);
+        let points = self.0.lock().get(&key.rollout).and_then(Weak::upgrade);
         points
             .and_then(|points| {
-                lock(&points).get(&(key.service.clone(), key.region.clone())).cloned()
+                points.lock().get(&(key.service.clone(), key.region.clone())).cloned()
             })
             .unwrap_or_default()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -181,7 +181,7 @@ impl SessionTable {
     pub fn connected(&self) -> RoaringBitmap {
         self.shards
             .iter()
-            .fold(RoaringBitmap::new(), |targets, shard| targets | lock(shard).reported())
+            .fold(RoaringBitmap::new(), |targets, shard| targets | shard.lock().reported())
     }
 
     /// Counts `bytes` of output that an agent has failed to forward to its journal.
@@ -208,7 +208,7 @@ impl SessionTable {
     pub fn full_disks(&self) -> RoaringBitmap {
         let mut targets = RoaringBitmap::new();
         for shard in &self.shards {
-            let shard = lock(shard);
+            let shard = shard.lock();
             let is_recent = |target: &u32| {
                 shard.connected.contains(*target) || shard.departed.contains_key(target)
             };
@@ -225,7 +225,7 @@ impl SessionTable {
     /// Calls `each` with the outbox of every session.
     pub fn for_each(&self, mut each: impl FnMut(&Outbox)) {
         for shard in &self.shards {
-            for session in lock(shard).sessions.values() {
+            for session in shard.lock().sessions.values() {
                 each(&session.outbox);
             }
         }
@@ -235,7 +235,7 @@ impl SessionTable {
     /// they have been silent for too long.
     pub fn turn(&self) {
         let now = self.now.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-        for outbox in lock(&self.wheel[now as usize % SLOTS]).values() {
+        for outbox in self.wheel[now as usize % SLOTS].lock().values() {
             if outbox.silence(now) > SILENT_TICKS_MAX {
                 outbox.end(End::Silent);
             } else {
@@ -245,7 +245,8 @@ impl SessionTable {
 
         if (now as usize).is_multiple_of(SLOTS) {
             for shard in &self.shards {
-                lock(shard)
+                shard
+                    .lock()
                     .departed
                     .retain(|_, departed| departed.at.elapsed() < TARGET_GRACE.as_duration());
             }
@@ -253,11 +254,11 @@ impl SessionTable {
     }
 
     fn shard(&self, target: u32) -> MutexGuard<'_, Shard> {
-        lock(&self.shards[target as usize % SHARDS])
+        self.shards[target as usize % SHARDS].lock()
     }
 
     fn slot(&self, number: u64) -> MutexGuard<'_, BTreeMap<u64, Arc<Outbox>>> {
-        lock(&self.wheel[(number / RUN_SESSIONS) as usize % SLOTS])
+        self.wheel[(number / RUN_SESSIONS) as usize % SLOTS].lock()
     }
 }
 
@@ -280,10 +281,6 @@ impl Shard {
             departed.agent != *agent && departed.at.elapsed() < TARGET_GRACE.as_duration();
         is_other.then_some(departed.address)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]
@@ -347,7 +344,7 @@ mod tests {
         let table = SessionTable::new();
         let open =
             |target| table.open(target, agent("a"), address(1), Arc::new(Outbox::new(0))).unwrap();
-        let sizes = || table.wheel.each_ref().map(|slot| lock(slot).len() as u64);
+        let sizes = || table.wheel.each_ref().map(|slot| slot.lock().len() as u64);
         let replaced: Vec<u64> = (0..5000).map(open).collect();
         let numbers: Vec<u64> = (0..5000).map(open).collect();
         (0..).zip(replaced).for_each(|(target, number)| table.close(target, number));
