@@ -207,8 +207,12 @@ impl Member {
         if servers.members.is_empty() {
             return Ok(());
         }
-        check_program(&self.info, servers.feature_level)
-            .map_err(|refusal| misconfigured(anyhow!("{refusal}; {}", refusal.hint())))
+        check_program(&self.info, servers.feature_level).map_err(|refusal| {
+            misconfigured(anyhow!(
+                "{refusal}; {}",
+                swell_api::remedy::hint_for(&refusal.clone().into())
+            ))
+        })
     }
 
     /// Updates this server's record in the state, if it is out of date.

@@ -303,6 +303,7 @@ async fn open_repositories(
         node: node.clone(),
         proposer: Arc::new(node.clone()),
         content: Arc::clone(content),
+        hint: swell_api::remedy::hint_for,
     };
     let repositories = HostedRepositories::open(folder, Arc::new(sink)).await?;
     let removing = remove_stale_caches(repositories.clone(), node.clone());

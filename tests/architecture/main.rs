@@ -16,6 +16,7 @@ mod errors;
 mod events;
 mod files;
 mod habits;
+mod hints;
 mod manifests;
 mod manifests_planted;
 mod map;
@@ -47,6 +48,7 @@ const SOURCE_RULES: &[fn(&Workspace) -> Vec<Violation>] = &[
     habits::unbounded_channels,
     habits::unfinished,
     habits::unwraps,
+    hints::in_the_model,
     map::stale_names,
     plain_code::compressed,
     purity::impure_code,

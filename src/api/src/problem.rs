@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::remedy::RemedyView;
+
 /// An error, as `application/problem+json`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = Problem)]
@@ -20,6 +22,10 @@ pub struct ProblemView {
     pub code: String,
     /// Advice on how to fix the error.
     pub hint: String,
+    /// The same advice as data, with the best remedy first. Empty for most errors that are not
+    /// refusals of a command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<RemedyView>,
     /// Whether the same request may succeed later. Retry it with the same `Idempotency-Key`.
     pub retryable: bool,
     /// Possible values of a missing field.

@@ -349,7 +349,7 @@ pub fn end(reason: &EndReason, compared: &Compared) -> String {
         EndReason::Superseded { by } => format!("{by} took its place in the queue"),
         // The request had succeeded, so nobody has seen the hint.
         EndReason::Rejected(rejection) if matches!(**rejection, Rejection::Accessory(_)) => {
-            format!("{rejection}; {}", rejection.hint())
+            format!("{rejection}; {}", crate::remedy::hint_for(rejection))
         }
         EndReason::Rejected(rejection) => rejection.to_string(),
         EndReason::Preempted { by, why: Some(why) } => format!("{by} rolls back: {why}"),
@@ -548,7 +548,7 @@ pub fn event_why(event: &Event) -> Option<String> {
         return Some(event.why.as_ref().map_or(remedy.clone(), |why| format!("{why}; {remedy}")));
     }
     if let Some(rejection) = &event.rejection {
-        return Some(format!("{rejection}: {}", rejection.hint()));
+        return Some(format!("{rejection}: {}", crate::remedy::hint_for(rejection)));
     }
     if let Some(sentence) = fleet_sentence(event)
         .or_else(|| crate::traffic::watch::event_sentence(event))

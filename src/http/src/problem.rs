@@ -13,10 +13,11 @@ use hyper::{
 };
 use serde::Serialize;
 
-use swell_api::problem::ProblemView;
+use swell_api::{problem::ProblemView, remedy};
 use swell_artifacts::store::StoreError;
 use swell_records::{
     rejection::{Rejection, RuleError},
+    remedy::Remedy,
     server::ServerRejection,
     tables::TablesError,
 };
@@ -51,6 +52,7 @@ impl Problem {
             detail: detail.into(),
             code: code.to_owned(),
             hint: hint.into(),
+            remedies: Vec::new(),
             retryable: false,
             choices: Vec::new(),
             holder: None,
@@ -89,6 +91,13 @@ impl Problem {
     /// Marks the problem as retryable.
     pub fn retryable(mut self) -> Self {
         self.0.retryable = true;
+        self
+    }
+
+    /// Sets the remedies, and the hint that says the same in words.
+    pub fn remedies(mut self, remedies: &[Remedy]) -> Self {
+        self.0.hint = remedy::hint(remedies);
+        self.0.remedies = remedy::views(remedies);
         self
     }
 
@@ -190,6 +199,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::TooManyOpenBuilds { .. }
         | Rejection::TooManyRecords { .. }
         | Rejection::Frozen(_)
+        | Rejection::FrozenByWindow { .. }
         | Rejection::NeedsForce { .. }
         | Rejection::NotStable { .. }
         | Rejection::AddressInUse { .. }
@@ -208,8 +218,9 @@ impl From<Rejection> for Problem {
             status_of(&rejection),
             rejection.code(),
             rejection.to_string(),
-            rejection.hint(),
+            remedy::hint_for(&rejection),
         );
+        problem.0.remedies = remedy::views(&rejection.remedies());
         problem.0.retryable = rejection.retryable();
         match &rejection {
             Rejection::Held { holder, .. } => problem.0.holder = Some(holder.to_string()),

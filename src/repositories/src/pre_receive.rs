@@ -246,7 +246,7 @@ impl PushSession {
             let stored = stored.map_err(|_| {
                 format!("the push was not stored within {} s; push again", SINK_TIMEOUT.as_secs())
             })?;
-            Some(stored.map_err(|error| error.for_pusher())?)
+            Some(stored.map_err(|error| error.for_pusher(&*self.sink))?)
         } else {
             None
         };
@@ -297,7 +297,7 @@ impl PushSession {
 
     async fn agree(&self, push: PushRequest) -> Result<(), String> {
         match tokio::time::timeout(SINK_TIMEOUT, self.sink.push(push)).await {
-            Ok(answer) => answer.map_err(|error| error.for_pusher()),
+            Ok(answer) => answer.map_err(|error| error.for_pusher(&*self.sink)),
             Err(_) => Err(format!(
                 "the cluster did not confirm the push within {} s; fetch to see whether it was accepted, and otherwise push again",
                 SINK_TIMEOUT.as_secs()

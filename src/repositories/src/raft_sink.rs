@@ -29,9 +29,15 @@ pub struct RaftPushSink {
     pub proposer: Arc<dyn Proposer>,
     /// The store that keeps the bundles of pushes.
     pub content: Arc<dyn ContentStore>,
+    /// Puts the remedies of a refusal into words, which this crate does not know.
+    pub hint: fn(&Rejection) -> String,
 }
 
 impl PushSink for RaftPushSink {
+    fn hint(&self, rejection: &Rejection) -> String {
+        (self.hint)(rejection)
+    }
+
     fn store<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, Result<(Digest, ByteSize), SinkError>> {
         Box::pin(async move { self.keep(path).await.map_err(SinkError::failed("store a bundle")) })
     }

@@ -88,9 +88,9 @@ impl SinkError {
     }
 
     /// The message for the pusher: why the push failed, and what to do.
-    pub(super) fn for_pusher(&self) -> String {
+    pub(super) fn for_pusher(&self, sink: &dyn PushSink) -> String {
         match self {
-            Self::Refused(rejection) => format!("{self}; {}", rejection.hint()),
+            Self::Refused(rejection) => format!("{self}; {}", sink.hint(rejection)),
             Self::Undecided(_) | Self::Failed { .. } => format!("{self}; push again"),
         }
     }
@@ -118,6 +118,9 @@ pub trait PushSink: Send + Sync + 'static {
     /// After [`SinkError::Refused`], nothing has changed. After any other error, the outcome may be
     /// unknown.
     fn push(&self, request: PushRequest) -> BoxFuture<'_, Result<(), SinkError>>;
+
+    /// The advice for a pusher whom the cluster has refused.
+    fn hint(&self, rejection: &Rejection) -> String;
 
     /// Returns the revision of a repository's refs, with a linearizable read. Returns `None` for an
     /// unknown name. Every request calls this, so its cost must not depend on the number of refs.

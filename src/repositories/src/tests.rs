@@ -71,6 +71,10 @@ struct Hold {
 }
 
 impl PushSink for Cluster {
+    fn hint(&self, rejection: &Rejection) -> String {
+        format!("{:?}", rejection.remedies())
+    }
+
     fn store<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, Result<(Digest, ByteSize), SinkError>> {
         Box::pin(async move {
             let bytes = tokio::fs::read(path).await.unwrap();

@@ -6,8 +6,9 @@ use swell_api::{
     open::Open,
 };
 use swell_records::{
-    accessory::apply_command,
     release::{Release, release_key},
+    remedy::Remedy,
+    restore::Consent,
     rollout::Deployment,
     tables::{ReadTables, TablesError},
 };
@@ -65,7 +66,7 @@ pub(crate) fn accessory_warnings<T: ReadTables>(
             Standing::Pending(_) => warnings.push(format!(
                 "{name} keeps its present {} until you run `{}`",
                 changes(&standing).join(", "),
-                apply_command(&deployment.id())
+                swell_api::remedy::command(&Remedy::start(&deployment.id(), Consent::default()))
             )),
             Standing::Unused => {
                 warnings.push(format!("{name} keeps running, although {} lacks it", release.id));
@@ -113,7 +114,7 @@ fn notice_of_stopped_jobs(comparison: &Comparison) -> Option<(String, String)> {
 fn notice_and_hint(id: &DeploymentId, standing: &Standing) -> Option<(String, String)> {
     let DeploymentId { pipeline, environment } = id;
     let named = format!("{pipeline} in {environment}");
-    let apply = apply_command(id);
+    let apply = swell_api::remedy::command(&Remedy::start(id, Consent::default()));
 
     Some(match standing {
         Standing::Pending(_) => (

@@ -117,7 +117,9 @@ fn before_deploy(deployment: &DeploymentId, difference: &Difference) -> Option<S
         }
         Difference::Data { service, .. } => {
             let service = service.clone();
-            RestoreRejection::DataConflict { deployment: deployment.clone(), service }.hint()
+            swell_api::remedy::hint_for(
+                &RestoreRejection::DataConflict { deployment: deployment.clone(), service }.into(),
+            )
         }
         _ => return None,
     })

@@ -2,7 +2,8 @@
 
 use swell_api::reason;
 use swell_records::{
-    accessory::apply_command,
+    remedy::Remedy,
+    restore::Consent,
     rollout::{Deployment, Rollout, StartReason, TargetSample, deployment_key},
     tables::{ReadTables, TablesError},
 };
@@ -17,7 +18,13 @@ pub fn circumstance_hint<T: ReadTables>(
     let release = &rollout.release;
     let environment = &rollout.environment;
     let deploy = if release.pipeline.is_accessory() {
-        format!("`{}`", apply_command(&rollout.deployment_id()))
+        format!(
+            "`{}`",
+            swell_api::remedy::command(&Remedy::start(
+                &rollout.deployment_id(),
+                Consent::default()
+            ))
+        )
     } else {
         format!("`swell deploy {} -e {environment} --release {}`", release.pipeline, release.number)
     };

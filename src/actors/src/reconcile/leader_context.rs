@@ -263,6 +263,7 @@ pub(crate) mod tests {
             node: node.clone(),
             proposer: Arc::new(node.clone()),
             content: Arc::clone(&content),
+            hint: |_| String::new(),
         };
 
         LeaderArguments {

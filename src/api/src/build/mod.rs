@@ -250,7 +250,11 @@ fn outcome(end: &AttemptEnd) -> AttemptOutcome {
 pub fn failure(build: &Build, attempt: &Attempt) -> Option<FailureView> {
     match attempt.end.as_ref()? {
         AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => {
-            Some(FailureView::of(failure))
+            let mut view = FailureView::of(failure);
+            if let Some(image) = &attempt.unusable_image {
+                view.hint = crate::remedy::hint(&image.remedies());
+            }
+            Some(view)
         }
         AttemptEnd::Lost(reason) => Some(FailureView {
             phase: None,

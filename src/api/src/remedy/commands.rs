@@ -20,7 +20,7 @@ pub(super) fn words(remedy: &Remedy) -> Words {
             run("deploy", format!("deploy {}{release}{}", at(deployment), options_of(consent)))
         }
         Remedy::DeployFrom { deployment, from } => run(
-            &format!("deploy the change to {from} first, and then here"),
+            &format!("deploy the stable release of {from}"),
             format!("deploy {} --from {from}", at(deployment)),
         ),
         Remedy::RollBack { deployment, to } => {
@@ -117,6 +117,10 @@ fn manage(command: &Manage) -> Words {
         Manage::ChangeSource(name) => {
             run("give it another source", format!("pipeline edit {name} --repo REPO"))
         }
+        Manage::SetLogin => run(
+            "remove them, and give the pipeline a login",
+            "pipeline edit NAME --login URL --login-secret SECRET",
+        ),
         Manage::CreateRepository => run("make one", "repo create NAME"),
         Manage::Unprotect { repository, pattern } => run(
             "an administrator ends the protection",
@@ -127,9 +131,24 @@ fn manage(command: &Manage) -> Words {
             "allow the sharing",
             format!("env edit {protected} --share-with {other} --why TEXT"),
         ),
+        Manage::RemoveWindow { environment, window } => run(
+            "an administrator removes the window",
+            format!("env window rm {environment} {window} --why TEXT"),
+        ),
+        Manage::DeploySomeRelease(pipeline) => {
+            run("deploy the older one", format!("deploy {pipeline} --release RELEASE"))
+        }
+        Manage::AbortFirstDeploy => {
+            run("stop a first deploy that is still running", "abort ROLLOUT")
+        }
+        Manage::DrainSomeTarget => run("move an instance without `data`", "fleet drain TARGET"),
+        Manage::UncordonSomeTarget => run("use a cordoned target again", "fleet uncordon TARGET"),
+        Manage::RemoveAbsentTarget => {
+            run("remove the absent target", "fleet rm TARGET").and(", and then use `swell scale`")
+        }
         Manage::RebuildCommit(release) => run(
             "build its commit again",
-            format!("build {} --commit COMMIT --again", release.pipeline),
+            format!("build {} --commit COMMIT --again", release.pipeline.owner()),
         ),
         Manage::RebuildRef { pipeline, git_ref } => {
             run("build it again", format!("build {pipeline} --ref {git_ref} --again"))
@@ -142,6 +161,14 @@ fn manage(command: &Manage) -> Words {
         }
         Manage::AddImage => run("an administrator adds one", "image pull REFERENCE")
             .and(" or `swell image import FILE`"),
+        Manage::ImportImageAgain(name) => {
+            run("import the image again", format!("image import FILE --name {name}"))
+                .and(&format!(" or `swell image pull {name}`, and make a new build"))
+        }
+        Manage::OpenRegistry(host) => run(
+            &format!("write the mirror as {host}/PATH, or open that registry"),
+            format!("registry add {host} --teams all"),
+        ),
         Manage::RemoveSomeImage => run("remove some", "image rm IMAGE"),
         Manage::RemoveDomain(name) => run("remove the domain", format!("domain rm '{name}'")),
         Manage::PermitSecret => {
@@ -154,7 +181,7 @@ fn manage(command: &Manage) -> Words {
             format!("secret revoke {name} {version}"),
         ),
         Manage::CreateToken => {
-            run("an administrator makes a new one", "token create NAME --role ROLE")
+            run("an administrator makes a token", "token create NAME --role ROLE")
         }
         Manage::RenewToken(token) => {
             run("an administrator lets the machine back in", format!("token renew {token}"))
@@ -204,7 +231,6 @@ fn manage(command: &Manage) -> Words {
             "upgrade all servers, then raise the level",
             format!("cluster raise-feature-level {level}"),
         ),
-        Manage::RotateAuthority => run("replace the CA", "cluster ca rotate"),
     }
 }
 
@@ -240,6 +266,8 @@ fn list(listing: Listing) -> Words {
         Listing::Gateways => read("gateway ls", "lists them"),
         Listing::Grants => read("grant ls", "lists the grants"),
         Listing::Images => read("image ls", "lists them"),
+        Listing::PackageHosts => read("package-host ls", "shows those that are"),
+        Listing::Registries => read("registry ls", "shows those that are"),
         Listing::People => read("person ls", "lists the people"),
         Listing::Pipelines => read("pipeline ls", "lists them"),
         Listing::Releases => read("history", "lists the releases"),

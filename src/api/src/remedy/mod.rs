@@ -6,7 +6,7 @@ mod steps;
 mod words;
 
 use serde::{Deserialize, Serialize};
-use swell_records::remedy::Remedy;
+use swell_records::{rejection::Rejection, remedy::Remedy};
 use utoipa::ToSchema;
 
 use crate::open::Open;
@@ -77,6 +77,21 @@ pub fn hint(remedies: &[Remedy]) -> String {
     parts.join("; ")
 }
 
+/// The command line of `remedy`, for a sentence that has words of its own. Empty if it has none.
+pub fn command(remedy: &Remedy) -> String {
+    commands::words(remedy).command.unwrap_or_default()
+}
+
+/// The hint for a refusal.
+pub fn hint_for(rejection: &Rejection) -> String {
+    // All blockers must go, so the remedies of one are no alternatives to those of another.
+    if let Rejection::InUse { blockers, .. } = rejection {
+        let hints: Vec<_> = blockers.iter().map(|blocker| hint(&blocker.remedies())).collect();
+        return hints.join("; ");
+    }
+    hint(&rejection.remedies())
+}
+
 fn kind_of(remedy: &Remedy) -> RemedyKind {
     match remedy {
         Remedy::Repeat(_) => RemedyKind::Repeat,
@@ -84,5 +99,65 @@ fn kind_of(remedy: &Remedy) -> RemedyKind {
         Remedy::Wait(_) => RemedyKind::Wait,
         Remedy::Step(_) => RemedyKind::Step,
         _ => RemedyKind::Action,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swell_records::{lifecycle::Blocker, restore::RestoreRejection, secret::SecretRejection};
+    use swell_values::{ids::RolloutId, subject::Subject, testing::name};
+
+    use super::*;
+
+    #[test]
+    fn alternatives_are_joined_by_or_and_lists_are_not() {
+        let held =
+            Rejection::Held { subject: Subject::Cluster, holder: Subject::Rollout(RolloutId(7)) };
+        assert_eq!(hint_for(&held), "wait for r7; or stop the rollout with `swell abort r7`");
+
+        let unknown = Rejection::NotFound(Subject::Repository(name("shop")));
+        assert_eq!(
+            hint_for(&unknown),
+            "`swell repo ls` lists them; make one with `swell repo create NAME`"
+        );
+    }
+
+    #[test]
+    fn every_blocker_has_its_own_way_out() {
+        let blockers = ["shop", "blog"].map(|pipeline| Blocker::Deployment {
+            environment: name("test"),
+            pipeline: name(pipeline),
+        });
+        let in_use = Rejection::InUse {
+            subject: Subject::Environment(name("test")),
+            blockers: blockers.into(),
+        };
+        assert_eq!(
+            hint_for(&in_use),
+            "stop shop with `swell undeploy shop --env test`; stop blog with `swell undeploy blog --env test`"
+        );
+    }
+
+    /// A refused `swell accessory apply` was once told to add the option to `swell deploy`.
+    #[test]
+    fn consent_is_an_option_of_whichever_command_was_refused() {
+        let unlocated = RestoreRejection::DataUnlocated {
+            deployment: name("shop+db/production"),
+            service: name("db"),
+        };
+        let hint = hint_for(&unlocated.into());
+        assert!(hint.contains("--allow-empty-data"), "{hint}");
+        assert!(!hint.contains("swell deploy"), "{hint}");
+    }
+
+    #[test]
+    fn hint_for_a_secret_in_use_says_that_the_general_value_may_take_its_place() {
+        let in_use = SecretRejection::InUse {
+            name: name("db"),
+            pipeline: name("shop"),
+            environment: name("production"),
+        };
+        let hint = hint_for(&in_use.into());
+        assert!(hint.contains("general value"), "{hint}");
     }
 }

@@ -3,6 +3,7 @@
 use swell_records::{
     remedy::{Repeat, Step, Wait},
     restore::MigrationChoice,
+    token::grant::joined_labels,
 };
 
 use super::words::{Words, add, read, run, say};
@@ -23,16 +24,16 @@ pub(super) fn repeat(change: &Repeat) -> Words {
         Repeat::AllowDataLoss(target) => add(
             &format!(
                 "copy the file on {target} from /proc/PID/cwd or /proc/PID/root of the instance, \
-                 and then repeat the command"
+                 and then accept its loss"
             ),
             "--allow-data-loss",
         ),
         Repeat::AllowOlder => add("go back on purpose", "--allow-older"),
         Repeat::Migration(MigrationChoice::Skip) => {
-            add("if the database shows that the migration ran, skip it", "--migration skip")
+            add("if the database shows that the migration ran, deploy", "--migration skip")
         }
         Repeat::Migration(MigrationChoice::Run) => {
-            add("if the migration did not run, run it", "--migration run")
+            add("if the migration did not run, deploy", "--migration run")
         }
         Repeat::ForceDeploy => add("deploy it anyway", "--force --why TEXT"),
         Repeat::ForceApply => add("pick up other files", "--force"),
@@ -52,10 +53,9 @@ pub(super) fn repeat(change: &Repeat) -> Words {
         Repeat::WithAnotherName => say("choose another name"),
         Repeat::WithAnotherHost => say("choose another host"),
         Repeat::WithOneOf(names) => say(format!("name one of these: {}", names.join(", "))),
-        Repeat::WithAnotherRelease => say("deploy another release"),
         Repeat::WithRollbackRelease => add("name a release", "--to RELEASE"),
         Repeat::WithDefiningRelease => {
-            add("check the name, or choose a release", "--release RELEASE")
+            add("choose the release that defines it", "--release RELEASE")
         }
         Repeat::WithSource => add("name a target", "--from TARGET"),
         Repeat::WithDestination => add("name another target", "--to TARGET"),
@@ -66,6 +66,7 @@ pub(super) fn repeat(change: &Repeat) -> Words {
         Repeat::WithNewIdempotencyKey => {
             say("a key is for one request and its retries: choose a new one, such as a UUID")
         }
+        Repeat::WithImage => add("upload one", "--image IMAGE"),
         Repeat::WithTeam => add("name one", "--team NAME"),
         Repeat::WithOwnTeam => say("name your team or its service account (TEAM/NAME)"),
         Repeat::WithOwnPipeline => {
@@ -100,6 +101,10 @@ pub(super) fn outside(step: &Step) -> Words {
         Step::AddTarget(environment) => say(format!(
             "start an agent with labels that {environment} selects, or uncordon a target"
         )),
+        Step::AddSelectedTarget { environment, select } => say(format!(
+            "start an agent in {environment} with {}, or give a target those labels",
+            joined_labels(select)
+        )),
         Step::StartAgent(target) => say(format!("bring {target} back, or start its agent")),
         Step::ReconnectTargets(environment) => {
             say(format!("connect or remove the targets of {environment} that are away"))
@@ -129,27 +134,36 @@ pub(super) fn outside(step: &Step) -> Words {
              moves between them",
         ),
 
-        Step::PushFix => say("push a fix"),
+        Step::PushFix => say("deploy a fix"),
         Step::PushChange => say("commit the change and push it, so that the cluster builds it"),
         Step::PushTo(branches) => say(format!(
             "commit the change, push it to {}, and deploy that build",
             branches.join(" or ")
         )),
         Step::PushNewest => say("push the newest commit again and deploy its release"),
+        Step::DeployByHand => say("deploy by hand"),
         Step::PushNewTag => say("push a new tag"),
         Step::RevertCommits => say("undo commits with `git revert`"),
         Step::MergeAndPush => say("fetch, merge or rebase, and push again"),
         Step::DeployDefinition => say("deploy the changed swell.toml first"),
-        Step::EditOwner(owner) => say(format!(
-            "an accessory takes its definition and its secrets from {owner}; change them there, \
-             and then use `swell accessory apply`"
-        )),
+        Step::EditOwner(accessory) => run(
+            &format!(
+                "an accessory takes its definition and its secrets from {}; change them there, and \
+                 then apply it",
+                accessory.owner()
+            ),
+            format!("accessory apply {accessory}"),
+        ),
         Step::AddSection(kind) => say(format!("add a section `[{kind}.NAME]` to swell.toml")),
         Step::UsePrivateNetwork(service) => say(format!(
             "write `network = \"private\"` in `[service.{}]`; tasks use their service's network",
             service.as_deref().unwrap_or("NAME")
         )),
         Step::ChooseFreePort => say("choose a port outside the range, or `auto`"),
+        Step::WriteCommand => say("write `command` instead of `args`"),
+        Step::RenameService => {
+            say("give the service another name, since it would not get the data")
+        }
         Step::DeclareData => say(
             "deploy the directory of such files as `data` to keep them, or as `disposable` if they \
              may be lost",
@@ -176,6 +190,7 @@ pub(super) fn outside(step: &Step) -> Words {
 
         Step::RemoveDependents => say("remove what needs it first"),
         Step::RemoveSome => say("remove some first"),
+        Step::LeaveEmpty => say("leave it empty instead"),
         Step::CorrectClock => say("correct the leader's clock if it is wrong"),
         Step::ReconnectServers => say("bring those servers back or remove them first"),
         Step::RenameServer => say("give this server another --name or --peer-advertise"),

@@ -95,6 +95,7 @@ impl Server {
             node: node.clone(),
             proposer: Arc::new(node.clone()),
             content: Arc::clone(&content),
+            hint: swell_api::remedy::hint_for,
         };
         let hosted =
             HostedRepositories::open(dir.path().join("git"), Arc::new(push_sink)).await.unwrap();

@@ -160,28 +160,4 @@ impl Forbidden {
             _ => "forbidden",
         }
     }
-
-    /// Advice on how to resolve the refusal.
-    pub fn hint(&self) -> &'static str {
-        match self.lack {
-            Lack::Visibility | Lack::Membership => {
-                "ask an owner of your team, or an administrator, for a role"
-            }
-            Lack::Role(_) => {
-                "ask an owner of the team, or an administrator; `swell grant ls` lists the roles"
-            }
-            Lack::Operator => {
-                "ask an administrator or an operator; `swell grant ls` and `swell env show` list \
-                 the operators"
-            }
-            Lack::Administrator if self.permission == Permission::ManageSecrets => {
-                "for a secret of your own pipeline, add `--pipeline NAME`"
-            }
-            Lack::Administrator if self.permission == Permission::ManageMembers => {
-                "ask an administrator, or name your team or its service account (TEAM/NAME)"
-            }
-            Lack::Administrator => "ask an administrator",
-            Lack::Person | Lack::Machine => "`swell whoami` shows whose token you use",
-        }
-    }
 }

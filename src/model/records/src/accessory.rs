@@ -2,7 +2,9 @@
 //! its own kind: it is a deployment with releases and rollouts, under a name such as `shop+db`.
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{DeploymentId, PipelineName, ReleaseId, RolloutId, ServiceName};
+use swell_values::ids::{
+    DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, ServiceName,
+};
 
 use crate::restore::Consent;
 
@@ -29,7 +31,13 @@ pub enum AccessoryRejection {
     #[error("{0} has no pending change")]
     Unchanged(DeploymentId),
     #[error("the accessory {accessory} did not start in {rollout}")]
-    NotStarted { accessory: PipelineName, rollout: RolloutId },
+    NotStarted {
+        accessory: PipelineName,
+        rollout: RolloutId,
+        /// The environment and the release of the deploy that needed it. Version 0.2.0 left it out.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        deploy: Option<(EnvironmentName, ReleaseId)>,
+    },
     #[error("{accessory} would start without data, {doubt}")]
     StartsEmpty { accessory: DeploymentId, release: ReleaseId, doubt: DataDoubt },
     #[error("a service of this release has the name of the running accessory {0}")]
@@ -62,34 +70,4 @@ impl AccessoryRejection {
             Self::NameInUse(_) | Self::NoPipeline(_) => "accessory_name",
         }
     }
-
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::Undefined { .. } => "check the name, or choose a release with --release".into(),
-            Self::Unchanged(_) => {
-                "deploy the changed swell.toml first; to pick up other files, add --force".into()
-            }
-            Self::NotStarted { .. } => "the next deploy tries again".into(),
-            Self::StartsEmpty { accessory, release, .. } => format!(
-                "if you want that, run `{} --release {} --allow-empty-data`",
-                apply_command(accessory),
-                release.number
-            ),
-            Self::NameInUse(DeploymentId { pipeline, environment }) => format!(
-                "the service would not get its data; if you want that, first run \
-                 `swell undeploy {pipeline} --env {environment}`"
-            ),
-            Self::NoPipeline(name) => format!(
-                "an accessory takes its definition and its secrets from {}; change them there, and \
-                 run `swell accessory apply {name}`",
-                name.owner()
-            ),
-        }
-    }
-}
-
-/// The command that applies the definition of `accessory`, for hints.
-pub fn apply_command(accessory: &DeploymentId) -> String {
-    format!("swell accessory apply {} --env {}", accessory.pipeline, accessory.environment)
 }

@@ -19,6 +19,7 @@
 //! - `detachment`: the deployments that a restored cluster leaves alone
 //! - `instances`, `port_leases`, `labels`: the addresses, ports and labels of targets
 //! - `names`: what the services of a deployment can call by name
+//! - `remedy`: the command that a remedy stands for
 //! - `health`, `failing_requests`: how a deployment is doing now
 
 pub mod access;
@@ -60,6 +61,7 @@ mod promql;
 pub mod protection;
 pub mod push;
 pub mod release;
+pub mod remedy;
 pub mod repository;
 pub mod restore;
 pub mod rise;

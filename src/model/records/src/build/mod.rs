@@ -21,6 +21,6 @@ pub use self::{
     state::{
         ACKNOWLEDGE_WITHIN, ATTEMPTS_MAX, Attempt, AttemptEnd, Build, BuildByCommit, BuildFailure,
         BuildState, LossReason, OUTPUT_BYTES_MAX, Phase, PhaseRecord, RUNNER_GRACE, Resources,
-        Runner, RunnerState, SingleUse, is_fork_ref,
+        Runner, RunnerState, SingleUse, UnusableImage, is_fork_ref,
     },
 };

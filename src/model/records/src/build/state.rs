@@ -283,11 +283,24 @@ pub struct Attempt {
     /// The image that the attempt built from a Dockerfile, once the servers have all its layers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub built: Option<Box<BuiltImage>>,
+    /// Why the servers made no release of what the attempt built. The attempt has then failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unusable_image: Option<UnusableImage>,
     /// Digest of the attempt's log in the content store. None until the attempt ends.
     pub log: Option<Digest>,
     /// The outcome of the attempt. None while it is live.
     pub end: Option<AttemptEnd>,
     pub ended_at: Option<Timestamp>,
+}
+
+/// Why no release can be made with an image that a pipeline file names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum UnusableImage {
+    #[error("the cluster has no image `{0}`")]
+    Missing(String),
+    #[error("`args` needs the entry point of `{0}`, which version 0.1.0 did not record")]
+    EntryPointUnknown(String),
 }
 
 impl Attempt {

@@ -27,15 +27,4 @@ impl DomainRejection {
             Self::RedirectedTo { .. } => "domain_in_use",
         }
     }
-
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::Taken(_) => "to move the name and its users, add `--replace`".into(),
-            Self::Overlaps(_) | Self::OnGateway { .. } => {
-                "choose another name, or add `--share` if both may get each other's cookies".into()
-            }
-            Self::RedirectedTo { from, .. } => format!("first run `swell domain rm '{from}'`"),
-        }
-    }
 }

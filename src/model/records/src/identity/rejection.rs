@@ -1,4 +1,4 @@
-//! Reasons why a join, a renewal or a new CA is refused, each with its code and a hint.
+//! Reasons why a join, a renewal or a new CA is refused, each with its code.
 
 use serde::{Deserialize, Serialize};
 use swell_values::{ids::TokenId, units::Millis};
@@ -45,37 +45,6 @@ impl IdentityRejection {
             Self::AuthorityChanged => "ca_changed",
             Self::RotatedTooOften { .. } => "rotated_too_often",
             Self::FormerAuthority(_) => "join_token_of_former_ca",
-        }
-    }
-
-    /// A hint on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::Expired(_) | Self::UsedUp(_) | Self::FormerAuthority(_) => {
-                "create a new join token with `swell cluster token`".into()
-            }
-            Self::NotAllowed { property, .. } if property == "address" => {
-                "give the agent the --address that it connects from, or allow another with \
-                 `swell cluster token --address`"
-                    .into()
-            }
-            Self::NotAllowed { property, .. } => {
-                format!("create a token that allows it: `swell cluster token` with --{property}")
-            }
-            Self::NameTaken { holder, .. } => {
-                format!(
-                    "give this machine another --name; if it replaces the other machine, run \
-                     `swell token revoke {holder}` first"
-                )
-            }
-            Self::KeyUsed(_) => "remove `identity` from its data directory, and join again".into(),
-            Self::Lapsed(token) => format!(
-                "an administrator lets the machine back in with `swell token renew {token}`"
-            ),
-            Self::AuthorityChanged => "`swell cluster ca show` shows the current CA".into(),
-            Self::RotatedTooOften { wait } => {
-                format!("it can be rotated again in {} days", wait.0.div_ceil(86_400_000))
-            }
         }
     }
 }

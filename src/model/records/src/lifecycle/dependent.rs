@@ -28,27 +28,6 @@ pub enum Blocker {
     Domain(DomainName),
 }
 
-impl Blocker {
-    /// A hint on how to remove the blocker.
-    pub fn hint(&self) -> String {
-        match self {
-            Blocker::Rollout(id) => format!("wait for {id}, or stop it with `swell abort {id}`"),
-            Blocker::Deployment { environment, pipeline } => {
-                format!("stop it with `swell undeploy {pipeline} --env {environment}`")
-            }
-            Blocker::Domain(name) => format!("run `swell domain rm '{name}'`"),
-            Blocker::Builds(_) => {
-                "wait for the builds, or cancel them with `swell abort BUILD`".into()
-            }
-            Blocker::Pipeline(name) => {
-                format!(
-                    "run `swell pipeline rm {name}`, or give it another source with `swell pipeline edit {name} --repo REPO`"
-                )
-            }
-        }
-    }
-}
-
 /// The effect of an allowed change on a dependent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Consequence {

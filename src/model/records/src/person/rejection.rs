@@ -23,26 +23,3 @@ pub enum SignInRejection {
     #[error("sign-ins are suspended, because the cluster was restored")]
     Suspended,
 }
-
-impl SignInRejection {
-    /// A hint on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::Outdated => "sign in again".into(),
-            Self::BadName(_) => {
-                "an administrator chooses another claim with `swell sso set --name-claim CLAIM`"
-                    .into()
-            }
-            Self::Unverified(_) => "verify it at the provider, and sign in again".into(),
-            Self::NameOfAccount(name) => {
-                format!("an administrator frees the name with `swell person rm {name}`")
-            }
-            Self::NameOfToken(name) => {
-                format!("an administrator frees the name with `swell token revoke {name} --all`")
-            }
-            Self::NoAllowedGroup => "ask an administrator which group you need".into(),
-            Self::Suspended => "ask an administrator for `swell cluster resume-access`".into(),
-            Self::NotSignIn => "sign out, and then use single sign-on".into(),
-        }
-    }
-}

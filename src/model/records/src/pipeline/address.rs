@@ -37,8 +37,8 @@ pub enum AddressError {
     )]
     Malformed,
     #[error(
-        "the address holds credentials, which every viewer would see; remove them, and use \
-         `swell pipeline edit --login` instead"
+        "the address holds credentials, which every viewer would see; remove them, and give the \
+         pipeline a login instead"
     )]
     Credentials,
 }

@@ -10,6 +10,6 @@ pub use self::{
     action::{DataMove, MovedData, PlacementAction},
     binding::{Binding, BoundData},
     counts::Counts,
-    rejection::{FileAtRisk, PlacementRejection},
+    rejection::{FileAtRisk, PlacementRejection, StillRuns},
     state::{Absence, Demand, INSTANCES_PER_TARGET_MAX, PlacedService, Placement, Shortfall},
 };

@@ -1,6 +1,6 @@
 //! Reasons for which a command that affects a placement is rejected.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 use swell_values::ids::{DeploymentId, ServiceName, TargetName};
@@ -21,7 +21,14 @@ pub enum PlacementRejection {
         "service {service} of {deployment} has its data on {target}, which this release does not \
          select"
     )]
-    DataNotSelected { deployment: DeploymentId, service: ServiceName, target: TargetName },
+    DataNotSelected {
+        deployment: DeploymentId,
+        service: ServiceName,
+        target: TargetName,
+        /// The labels that the release selects. Version 0.2.0 left them out.
+        #[serde(default)]
+        select: BTreeMap<String, String>,
+    },
     /// A lower count keeps the oldest instances, even if they are away.
     #[error(
         "cannot scale down {0}: that would stop an instance that has data, and keep an older \
@@ -29,13 +36,25 @@ pub enum PlacementRejection {
     )]
     KeepsAbsent(ServiceName),
     #[error("service {service} has not stopped on {target}")]
-    NotStopped { service: ServiceName, target: TargetName },
+    NotStopped { service: ServiceName, target: TargetName, because: StillRuns },
     #[error("{deployment} has no service `{service}`")]
     UnknownService { deployment: DeploymentId, service: ServiceName, known: Vec<ServiceName> },
     #[error("service {service} of {deployment} has no data on any target")]
     NotBound { deployment: DeploymentId, service: ServiceName },
     #[error("this would discard {0}")]
     DataAtRisk(FileAtRisk),
+}
+
+/// Why an instance counts as running on the target that its data should leave.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StillRuns {
+    /// Nobody has told it to stop.
+    Assigned,
+    /// It was told to stop, and its agent has not reported the end yet.
+    Stopping,
+    /// Its agent is not connected, so nothing can stop it.
+    Unreachable,
 }
 
 /// A database file in the disposable layer of an instance, which loses it when it stops.
@@ -70,48 +89,6 @@ impl PlacementRejection {
             Self::UnknownService { .. } => "undefined",
             Self::NotBound { .. } => "no_data",
             Self::DataAtRisk(_) => "data_at_risk",
-        }
-    }
-
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::Outage { .. } => {
-                "let another target run the service first, or accept the outage with \
-                 --allow-outage; together with --dry-run, that lists everything that stops"
-                    .into()
-            }
-            Self::BoundOutage { .. } => {
-                "accept with --allow-outage that the instance is down until the target returns; \
-                 together with --dry-run, that lists everything that stops"
-                    .into()
-            }
-            Self::DataNotSelected { deployment, service, target } => format!(
-                "give the target the selected labels with `swell fleet label {target} \
-                 NAME=VALUE`, or move the data first with `swell move {} {service} --env {} --to \
-                 TARGET --copied`",
-                deployment.pipeline, deployment.environment
-            ),
-            Self::KeepsAbsent(_) => "bring the absent target back first; or remove it with `swell fleet rm`, and then use \
-                 `swell scale`".into(),
-            Self::NotStopped { target, .. } => format!(
-                "stop it with `swell fleet drain {target} --allow-outage`; if the machine is gone \
-                 for good, run `swell fleet rm {target}`"
-            ),
-            Self::UnknownService { known, .. } => {
-                let known: Vec<&str> = known.iter().map(ServiceName::as_str).collect();
-                format!("name one of these: {}", known.join(", "))
-            }
-            Self::DataAtRisk(FileAtRisk { target, .. }) => format!(
-                "copy the file on {target} from /proc/PID/cwd or /proc/PID/root of the instance, \
-                 and then add --allow-data-loss; to keep such files, deploy their directory as \
-                 `data`; if they may be lost, deploy it as `disposable`"
-            ),
-            Self::NotBound { .. } => {
-                "check the service's name; an instance without `data` moves when you drain its \
-                 target"
-                    .into()
-            }
         }
     }
 }

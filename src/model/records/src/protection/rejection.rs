@@ -1,5 +1,4 @@
-//! The reasons for which a protected environment rejects a release or a person. Each rejection says
-//! what is needed instead.
+//! The reasons for which a protected environment rejects a release or a person.
 
 use serde::{Deserialize, Serialize};
 use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId, TaskId};
@@ -79,71 +78,5 @@ impl ProtectionRejection {
     /// Whether the rejection depends on who asked, so that another person could succeed.
     pub fn is_about_person(&self) -> bool {
         matches!(self, Self::NotApprover { .. } | Self::NoAccount(_) | Self::OwnRelease { .. })
-    }
-
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::HostNetwork { service, .. } => format!(
-                "write `network = \"private\"` in `[service.{}]`; tasks use their service's network",
-                service.as_deref().unwrap_or("NAME")
-            ),
-            Self::Upload { environment, uploader, .. } => format!(
-                "push the commit so that the cluster builds it, or ask an administrator to add \
-                 `--uploader {uploader}` to the protection of {environment}"
-            ),
-            Self::UntrustedCache { release, git_ref, .. } => format!(
-                "run `swell build {} --ref {git_ref} --again`, and deploy that build",
-                release.pipeline
-            ),
-            Self::QuarantinedCopy { environment, original, .. } => format!(
-                "deploy a fix, or allow it again: `swell env unquarantine {environment} {original}`"
-            ),
-            Self::RollbackToCopy { .. } => {
-                "leave out `--to` to return to the last release that differs".into()
-            }
-            Self::SharedTargets { protected, other } => format!(
-                "give each environment its own targets with `--select`, and drain a target before \
-                 it moves between them; or allow the sharing with \
-                 `swell env edit {protected} --share-with {other} --why TEXT`"
-            ),
-            Self::SharedWithTask { task, .. } => {
-                format!("wait for the task, or stop it with `swell task cancel {task}`")
-            }
-            Self::Weakened { .. } => "if you mean to, give the reason with `--why TEXT`".into(),
-            Self::Branch { branches, .. } => {
-                format!(
-                    "commit the change, push it to {}, and deploy that build",
-                    branches.join(" or ")
-                )
-            }
-            Self::NotPromoted { environment, release, from } => format!(
-                "deploy the change to {from}, and then run `swell deploy {} -e {environment} \
-                 --from {from}`",
-                release.pipeline
-            ),
-            Self::QuarantinedElsewhere { .. } => {
-                "deploy another release, or add `--force --why TEXT` to `swell deploy`".into()
-            }
-            Self::NotApprover { approvers, .. } => {
-                format!("ask one of these people: {}", approvers.join(", "))
-            }
-            Self::NoAccount(_) => {
-                "sign in with `swell login`; if the protection names its approvers, it must use \
-                 the names that `swell person ls` shows"
-                    .into()
-            }
-            Self::OwnRelease { rollout, .. }
-            | Self::ApprovedAlready { rollout, .. }
-            | Self::NotApproved(rollout) => {
-                format!("ask another person to run `swell approve {rollout}`")
-            }
-            Self::NotAwaited(rollout, _) => format!("`swell why {rollout}` says what it waits for"),
-            Self::OnHold { environment, pipeline, .. } => {
-                format!(
-                    "deploy by hand, or resume them with `swell hold lift {pipeline} -e {environment}`"
-                )
-            }
-        }
     }
 }

@@ -4,10 +4,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swell_pipeline_file::INSTANCES_MAX;
-use swell_values::ids::{EnvironmentName, ServiceName, TargetName};
+use swell_values::{
+    ids::{
+        EnvironmentName, PipelineName, ReleaseId, RepositoryName, RolloutId, ServiceName,
+        TargetName, TaskId, TeamName,
+    },
+    units::ByteSize,
+};
 
 use super::{Rejection, RuleError};
-use crate::{fleet::CACHE_LABEL, token::grant::joined_labels};
+use crate::{build::UnusableImage, fleet::CACHE_LABEL, token::grant::joined_labels};
 
 /// Why a value is not acceptable. All of these have the code `invalid`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -35,26 +41,52 @@ pub enum InvalidValue {
         select: BTreeMap<String, String>,
         target: TargetName,
     },
+    #[error("service {service} needs {}, and {environment} has none", needed_target(.select))]
+    NoSelectedTarget {
+        service: ServiceName,
+        environment: EnvironmentName,
+        select: BTreeMap<String, String>,
+    },
+    #[error("deploy of {0}: the targets of its services are all cordoned, drained or removed")]
+    TargetsWithdrawn(ReleaseId),
+    /// A restart during the recheck of `rollout`, in which the release `old` serves again.
+    #[error("a restart would stop {old}, which has users")]
+    RestartInRecheck { environment: EnvironmentName, old: ReleaseId, rollout: RolloutId },
+    #[error("it is not known which release of {0} defines the accessory")]
+    DefiningReleaseNeeded(PipelineName),
+    #[error("a forced deploy needs a reason")]
+    ForceWithoutReason,
+    #[error("skipping all bakes needs a reason")]
+    SkipWithoutReason,
+    #[error("the task cannot be retried, because its rollout has ended")]
+    RetryTooLate(TaskId),
+    #[error("only servers, agents, runners and gateways join")]
+    RoleDoesNotJoin,
+    #[error("a number as the name of a server would be mistaken for a server id")]
+    NumericServerName,
+    #[error("the name is not among the protected names and patterns of {0}")]
+    NotProtected(RepositoryName),
+    #[error("the registry is not listed")]
+    RegistryUnlisted,
+    #[error("the package host is not listed")]
+    PackageHostUnlisted,
+    #[error("as a mirror, all of `{0}` would be open to teams whose sources lack it")]
+    OpenMirror(String),
+    #[error("team {team} has reached its limit of {images} images or {bytes}")]
+    ImageQuota { team: TeamName, images: u64, bytes: ByteSize },
+    #[error("the pipeline file has `build.dockerfile`, but no image was built")]
+    ImageNotBuilt,
+    #[error("{0}")]
+    Image(UnusableImage),
+    #[error("the address holds credentials, which every viewer would see")]
+    CredentialsInSource,
 }
 
-impl InvalidValue {
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> &'static str {
-        match self {
-            Self::CacheLabel => "change it in the agent's settings",
-            Self::ReusableJoinToken => "create such a token with `swell cluster token`",
-            Self::Relabeled(_) => "join with its current labels",
-            Self::InstanceCount => "choose a number in that range, or undeploy the pipeline",
-            Self::SourceWithoutData { .. } | Self::SourceAmbiguous(_) => {
-                "name a target with --from; `swell status PIPELINE` shows where the data is"
-            }
-            Self::DestinationTaken { .. } | Self::DestinationOutside { .. } => {
-                "name another target with --to"
-            }
-            Self::DestinationNotSelected { .. } => {
-                "add the labels with `swell fleet label`, or name another target with --to"
-            }
-        }
+fn needed_target(select: &BTreeMap<String, String>) -> String {
+    if select.is_empty() {
+        "a connected target".to_owned()
+    } else {
+        format!("a target with {}", joined_labels(select))
     }
 }
 

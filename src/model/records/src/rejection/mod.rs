@@ -1,8 +1,9 @@
 //! The reasons for which a command is rejected. Each reason has a type, a stable code, a message
-//! and a hint on how to resolve it.
+//! and remedies.
 
 mod invalid_value;
 mod refused_step;
+mod remedies;
 
 use std::net::IpAddr;
 
@@ -271,6 +272,9 @@ pub enum Rejection {
     /// The environment is frozen.
     #[error("{0} is frozen")]
     Frozen(Subject),
+    /// A freeze window of the environment is open. Unfreezing does not end it.
+    #[error("environment/{environment} is frozen by its window `{window}`")]
+    FrozenByWindow { environment: EnvironmentName, window: String },
     /// A promotion would pass the gate although some targets are not healthy.
     #[error("{rollout} is not promoted: {healthy} of its {changed} changed targets are healthy")]
     NeedsForce { rollout: RolloutId, healthy: u64, changed: u64 },
@@ -318,7 +322,7 @@ pub enum Rejection {
     #[error("{subject} is needed by {by}")]
     Needed { subject: Subject, by: Need },
     /// Dependent resources block the change. If there are many, only the first few are listed.
-    #[error("{subject} is in use: {}", joined(blockers, Blocker::to_string))]
+    #[error("{subject} is in use: {}", joined(blockers))]
     InUse { subject: Subject, blockers: Vec<Blocker> },
     /// Records with this name are still being deleted or moved after a removal or rename.
     #[error("the cleanup after a removal or rename of {0} has not ended")]
@@ -414,7 +418,7 @@ impl Rejection {
             Rejection::AwaitsUpgrade => "awaits_upgrade",
             Rejection::NewerRelease { .. } => "newer_release",
             Rejection::Quarantined { .. } => "quarantined",
-            Rejection::Frozen(_) => "frozen",
+            Rejection::Frozen(_) | Rejection::FrozenByWindow { .. } => "frozen",
             Rejection::NeedsForce { .. } => "needs_force",
             Rejection::NeedsBuild(_) => "needs_build",
             Rejection::NotStable { .. } => "not_stable",
@@ -442,192 +446,6 @@ impl Rejection {
         }
     }
 
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Rejection::NotFound(Subject::Pipeline(_)) => {
-                "`swell pipeline ls` lists them; `swell pipeline create` registers one".into()
-            }
-            Rejection::NotFound(Subject::Forge(_)) => "`swell forge ls` lists them".into(),
-            Rejection::NotFound(Subject::Token(_)) => "`swell token ls` lists them".into(),
-            Rejection::NotFound(Subject::Secret(_)) => "`swell secret ls` lists them".into(),
-            Rejection::NotFound(Subject::Person(_)) => "`swell person ls` lists them".into(),
-            Rejection::SignIn(rejection) => rejection.hint(),
-            Rejection::Secret(rejection) => rejection.hint(),
-            Rejection::Task(rejection) => rejection.hint(),
-            Rejection::Placement(rejection) => rejection.hint(),
-            Rejection::Accessory(rejection) => rejection.hint(),
-            Rejection::Domain(rejection) => rejection.hint(),
-            Rejection::Restore(rejection) => rejection.hint(),
-            Rejection::Protection(rejection) => rejection.hint(),
-            Rejection::Identity(rejection) => rejection.hint(),
-            Rejection::TokenRevoked(_) => {
-                "an administrator makes a new one with `swell token create`".into()
-            }
-            Rejection::NotFound(Subject::Environment(_)) => {
-                "`swell env ls` lists them; `swell env create` makes one".into()
-            }
-            Rejection::NotFound(Subject::Certificate(_)) => "`swell cert ls` lists them".into(),
-            Rejection::Team(rejection) => rejection.hint(),
-            Rejection::Forbidden(forbidden) => forbidden.hint().into(),
-            Rejection::NotFound(Subject::Team(_)) => "`swell team ls` lists your teams".into(),
-            Rejection::NotFound(Subject::Domain(_)) => "`swell domain ls` lists them".into(),
-            Rejection::NotFound(Subject::Image(_)) => "`swell image ls` lists them".into(),
-            Rejection::NotFound(Subject::Target(_)) => "`swell fleet ls` lists them".into(),
-            Rejection::NotFound(Subject::Repository(_)) => {
-                "`swell repo ls` lists them; `swell repo create` makes one".into()
-            }
-            Rejection::NotFound(Subject::Runner(_)) => "`swell runner ls` lists them".into(),
-            Rejection::NotFound(Subject::Gateway(_)) => "`swell gateway ls` lists them".into(),
-            Rejection::GatewayConnected(_) => "stop the gateway, or revoke its token".into(),
-            Rejection::NotFound(Subject::Task(_)) => {
-                "`swell task ls PIPELINE` lists the runs that are kept".into()
-            }
-            Rejection::NotFound(_) => {
-                "`swell status` and `swell history` list what there is".into()
-            }
-            Rejection::Exists(_) => "choose another name, or use the existing one".into(),
-            Rejection::Invalid { .. } => "correct the value and try again".into(),
-            Rejection::InvalidValue(value) => value.hint().into(),
-            Rejection::Archive(_) => "nothing: the leader's archiver tries again".into(),
-            Rejection::RunnerInUse(runner) => {
-                format!("run `swell runner drain {}`, then stop the runner", id_of(runner))
-            }
-            Rejection::Illegal { subject, .. } => {
-                format!("`swell status {}` shows where it is", id_of(subject))
-            }
-            Rejection::StaleEpoch { .. } | Rejection::StaleAttempt(..) => {
-                "nothing: the new leader or attempt continues the work".into()
-            }
-            Rejection::Server(rejection) => rejection.hint(),
-            Rejection::RevisionChanged { .. } => {
-                "check the current state, then repeat the command if it still applies".into()
-            }
-            Rejection::IdempotencyKeyReused => {
-                "a key is for one request and its retries: choose a new one, such as a UUID".into()
-            }
-            Rejection::RefMoved { .. } => "fetch, merge or rebase, and push again".into(),
-            Rejection::ProtectedBranch { repository, pattern, .. } => {
-                let is_tag = pattern.starts_with("refs/tags/");
-                let instead =
-                    if is_tag { "push a new tag" } else { "undo commits with `git revert`" };
-                format!(
-                    "{instead}, or ask an administrator for `swell repo \
-                 unprotect {repository} '{pattern}'`"
-                )
-            }
-            Rejection::NewerRelease { release, .. } => {
-                format!(
-                    "nothing, or deploy the older one: `swell deploy {} --release RELEASE`",
-                    release.pipeline
-                )
-            }
-            Rejection::Held { holder: Subject::Task(id), .. } => format!(
-                "see `swell task show {id}`; then wait, or end it with `swell task cancel {id}`"
-            ),
-            Rejection::Held { holder, .. } => {
-                format!("wait for {} or stop it: `swell abort {}`", id_of(holder), id_of(holder))
-            }
-            Rejection::AwaitsUpgrade => "upgrade them first; `swell status` lists them".into(),
-            Rejection::Restarting { .. } => "wait for its end: `swell status --watch`".into(),
-            Rejection::Quarantined { release, environment, .. } => {
-                format!(
-                    "deploy another release, or allow it again: `swell env unquarantine {} {release}`",
-                    id_of(environment)
-                )
-            }
-            Rejection::Frozen(environment) => {
-                format!("wait, or unfreeze it: `swell env unfreeze {}`", id_of(environment))
-            }
-            Rejection::NeedsForce { rollout, .. } => {
-                format!(
-                    "see `swell why {rollout}`; to continue anyway: `swell promote {rollout} \
-                     --force --why TEXT`"
-                )
-            }
-            Rejection::NeedsBuild(_) => {
-                "commit the file and push it: such a change takes a build".into()
-            }
-            Rejection::NotStable { .. } => {
-                "see what runs with `swell status`, then repeat the command if it still applies"
-                    .into()
-            }
-            Rejection::NoFormerRelease(_) => {
-                "name a release with --to (`swell history` lists them); to stop a first deploy \
-                 that is still running, use `swell abort`"
-                    .into()
-            }
-            Rejection::NoTargets(_) => {
-                "start an agent whose labels match, or uncordon a target: `swell env show` \
-                 prints the selector, `swell fleet ls` the targets"
-                    .into()
-            }
-            Rejection::PlanChanged { .. } => {
-                "look at the new plan with `swell plan` and deploy with its hash".into()
-            }
-            Rejection::PlanOutdated(_) => "nothing: the leader plans it again".into(),
-            Rejection::ClockUnsteady => {
-                "correct the leader's clock if it is wrong; else nothing: its time is adopted \
-                 once it has been ahead for long enough"
-                    .into()
-            }
-            Rejection::ConcurrencyReached { .. } => {
-                "nothing: it is assigned when a running build of its pipeline has ended".into()
-            }
-            Rejection::TooManyUnavailable { .. } => {
-                "nothing: the rollout goes on when targets are back".into()
-            }
-            Rejection::TooManyOpenBuilds { .. } => {
-                "wait until some have ended, or cancel some with `swell abort BUILD`".into()
-            }
-            Rejection::TooManyRecords { .. } => {
-                "remove some of them; if there should be so many, report it as a defect".into()
-            }
-            Rejection::AgentConnected(target) => {
-                format!(
-                    "stop its agent first; its instances keep running, unless `swell fleet drain \
-                 {}` stopped them",
-                    id_of(target)
-                )
-            }
-            Rejection::NotCordoned(target) => {
-                format!(
-                    "cordon it first with `swell fleet cordon {} --why TEXT`, or wait until it is \
-                 lost",
-                    id_of(target)
-                )
-            }
-            Rejection::Needed { .. } => "remove what needs it first".into(),
-            Rejection::InUse { blockers, .. } => joined(blockers, Blocker::hint),
-            Rejection::CleaningUp(_) => "try again in a moment".into(),
-            Rejection::NotDeployed { .. } => "`swell status` shows what runs where".into(),
-            Rejection::AddressInUse { holder, .. } => format!(
-                "give this agent another address or port range, or remove the other target with \
-                 `swell fleet rm {}`",
-                id_of(holder)
-            ),
-            Rejection::NoFreePorts { .. } => {
-                "give its agent a wider range with --ports; a rollout can also go without it \
-                 once it is cordoned"
-                    .into()
-            }
-            Rejection::FixedPortInRange { .. } => {
-                "choose a port outside the range, or `auto`".into()
-            }
-            Rejection::AlreadyDeployed { .. } => {
-                "nothing, or name another release with --to: `swell history` lists them".into()
-            }
-            Rejection::NeverRan { release, .. } => {
-                format!("deploy it: `swell deploy {} --release {release}`", release.pipeline)
-            }
-            Rejection::ArtifactDeleted(release) => format!(
-                "build its commit again: `swell build {} --commit COMMIT --again`; `swell status \
-                 {release}` shows the commit",
-                release.pipeline
-            ),
-        }
-    }
-
     /// Whether the same command can succeed later without anyone changing it.
     pub fn retryable(&self) -> bool {
         matches!(
@@ -640,55 +458,11 @@ impl Rejection {
                 | Rejection::TooManyUnavailable { .. }
                 | Rejection::TooManyOpenBuilds { .. }
                 | Rejection::Frozen(_)
+                | Rejection::FrozenByWindow { .. }
         )
     }
 }
 
-fn joined(blockers: &[Blocker], text: fn(&Blocker) -> String) -> String {
-    blockers.iter().map(text).collect::<Vec<_>>().join("; ")
-}
-
-/// The id or name of the subject, as CLI commands take it.
-fn id_of(subject: &Subject) -> String {
-    let text = subject.to_string();
-    text.split_once('/').map_or(text.clone(), |(_, id)| id.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hint_for_what_is_not_found_names_the_command_that_lists_it() {
-        let repository = Subject::Repository("shop".parse().unwrap());
-        assert!(Rejection::NotFound(repository).hint().contains("`swell repo ls`"));
-        let runner = Subject::Runner("build-1".parse().unwrap());
-        assert!(Rejection::NotFound(runner).hint().contains("`swell runner ls`"));
-    }
-
-    #[test]
-    fn hint_names_its_subject_as_the_command_takes_it() {
-        let frozen = Rejection::Frozen(Subject::Environment("production".parse().unwrap()));
-        assert!(frozen.hint().contains("`swell env unfreeze production`"), "{}", frozen.hint());
-    }
-
-    #[test]
-    fn subject_in_use_is_refused_with_each_blocker_and_its_way_out() {
-        let blockers =
-            ["shop", "blog"].map(|name| Blocker::Pipeline(name.parse().unwrap())).to_vec();
-        let in_use =
-            Rejection::InUse { subject: Subject::Repository("code".parse().unwrap()), blockers };
-        assert_eq!(
-            in_use.to_string(),
-            "repository/code is in use: pipeline shop builds it; pipeline blog builds it"
-        );
-
-        let hint = in_use.hint();
-        assert!(
-            ["shop", "blog"]
-                .iter()
-                .all(|name| hint.contains(&format!("`swell pipeline rm {name}`"))),
-            "{hint}"
-        );
-    }
+fn joined(blockers: &[Blocker]) -> String {
+    blockers.iter().map(Blocker::to_string).collect::<Vec<_>>().join("; ")
 }

@@ -16,6 +16,7 @@ pub enum Manage {
     CreatePipeline,
     RemovePipeline(PipelineName),
     ChangeSource(PipelineName),
+    SetLogin,
     CreateRepository,
     Unprotect {
         repository: RepositoryName,
@@ -26,6 +27,18 @@ pub enum Manage {
         protected: EnvironmentName,
         other: EnvironmentName,
     },
+    RemoveWindow {
+        environment: EnvironmentName,
+        window: String,
+    },
+    /// Deploys a release of the person's choice.
+    DeploySomeRelease(PipelineName),
+    AbortFirstDeploy,
+    UncordonSomeTarget,
+    /// Moves an instance without data, by draining its target.
+    DrainSomeTarget,
+    /// Removes the target that has been away with data, so that a lower count can drop it.
+    RemoveAbsentTarget,
     /// Builds the commit of a release again.
     RebuildCommit(ReleaseId),
     RebuildRef {
@@ -36,7 +49,9 @@ pub enum Manage {
     CancelSomeTask,
     DrainRunner(RunnerName),
     AddImage,
+    ImportImageAgain(String),
     RemoveSomeImage,
+    OpenRegistry(String),
     RemoveDomain(String),
     /// Changes what a secret may be used for.
     PermitSecret,
@@ -73,5 +88,4 @@ pub enum Manage {
     RemoveServer(u64),
     RemoveSomeServer,
     RaiseFeatureLevel(u32),
-    RotateAuthority,
 }

@@ -38,7 +38,6 @@ pub enum Repeat {
     WithAnotherHost,
     /// The person chooses among these names.
     WithOneOf(Vec<String>),
-    WithAnotherRelease,
     /// The person names the release to roll back to.
     WithRollbackRelease,
     /// The person names the release that defines an accessory.
@@ -51,6 +50,8 @@ pub enum Repeat {
     /// The person approves the plan as it is now.
     WithNewPlan,
     WithNewIdempotencyKey,
+    /// The person uploads the image that a Dockerfile describes.
+    WithImage,
     WithTeam,
     WithOwnTeam,
     WithOwnPipeline,

@@ -1,5 +1,7 @@
 //! The remedies that are no command: waiting, and steps outside Groundswell.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use swell_values::{
     ids::{EnvironmentName, PipelineName, RolloutId, ServiceName, TargetName, TaskId},
@@ -31,6 +33,11 @@ pub enum Wait {
 pub enum Step {
     /// Starts an agent with labels that the environment selects.
     AddTarget(EnvironmentName),
+    /// Starts an agent in the environment that has these labels too.
+    AddSelectedTarget {
+        environment: EnvironmentName,
+        select: BTreeMap<String, String>,
+    },
     /// Brings the machine back, or starts its agent.
     StartAgent(TargetName),
     /// Brings back or removes the targets of the environment that are away.
@@ -63,18 +70,24 @@ pub enum Step {
     PushTo(Vec<String>),
     /// Pushes the newest commit again, after a restore has lost it.
     PushNewest,
+    /// Deploys what the cluster would not deploy by itself.
+    DeployByHand,
     PushNewTag,
     RevertCommits,
     MergeAndPush,
     /// Deploys a changed swell.toml, so that an accessory has a pending change.
     DeployDefinition,
-    /// Changes an accessory in the swell.toml or the secrets of this pipeline.
+    /// Changes this accessory in the swell.toml or the secrets of its application.
     EditOwner(PipelineName),
     /// Adds a section of this kind to swell.toml, such as `task`.
     AddSection(String),
     /// Gives the service, if it is known, a private network in swell.toml.
     UsePrivateNetwork(Option<String>),
     ChooseFreePort,
+    /// Gives a service another name than that of a running accessory.
+    RenameService,
+    /// Writes `command` instead of `args` in swell.toml.
+    WriteCommand,
     /// Declares the directory of a database file as `data` or `disposable`.
     DeclareData,
     /// Limits the query of a gate to the pipeline's own metrics.
@@ -99,6 +112,8 @@ pub enum Step {
     RemoveDependents,
     /// Removes some resources of a kind that has reached its limit.
     RemoveSome,
+    /// Keeps what cannot be removed, and does not use it.
+    LeaveEmpty,
     CorrectClock,
     ReconnectServers,
     /// Gives the joining server another name or peer address.

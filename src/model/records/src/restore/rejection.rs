@@ -50,38 +50,4 @@ impl RestoreRejection {
             Self::EarlierTask => "task_before_restore",
         }
     }
-
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::Detached(DeploymentId { pipeline, environment }) if pipeline.is_accessory() => format!(
-                "`swell status` shows what differs; first run `swell accessory apply {pipeline} --env {environment}`, or undeploy it"
-            ),
-            Self::Detached(DeploymentId { pipeline, environment }) => format!(
-                "`swell status` shows what differs; first run `swell deploy {pipeline} -e {environment}`, or undeploy it"
-            ),
-            Self::Unreported(_) => "connect or remove those targets, or deploy by hand".into(),
-            Self::Older { .. } | Self::MaybeOlder(_) => {
-                "push the newest commit again and deploy its release, or go back on purpose with `--allow-older`".into()
-            }
-            Self::Migration { .. } => {
-                "check the database, then add `--migration skip` or `--migration run` to `swell deploy`".into()
-            }
-            Self::DataUnlocated { deployment, .. } => format!(
-                "connect or join again the targets that run {}; if none of them has the data, \
-                 add `--allow-empty-data` to `swell deploy`",
-                deployment.pipeline
-            ),
-            Self::DataConflict { deployment: DeploymentId { pipeline, environment }, service } => {
-                format!(
-                    "name the target that has the right data: `swell move {pipeline} {service} -e {environment} --to TARGET --copied`"
-                )
-            }
-            Self::StaleSecret { name, version } => format!(
-                "set it again with `swell secret set {name}`; to deploy a release that has run \
-                 here before, also revoke version {version}"
-            ),
-            Self::EarlierTask => "let it finish; its result is not recorded".into(),
-        }
-    }
 }

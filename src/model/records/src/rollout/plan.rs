@@ -14,9 +14,7 @@ pub const TARGETS_MAX: usize = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// The environment has no targets.
-    #[error(
-        "the environment has no targets: run `swell agent` on a machine, with labels that the environment selects"
-    )]
+    #[error("the environment has no targets")]
     NoTargets,
     /// The environment has more than [`TARGETS_MAX`] targets.
     #[error(

@@ -1,4 +1,4 @@
-//! Reasons why a secret is withheld or cannot be changed, each with its code and a hint.
+//! Reasons why a secret is withheld or cannot be changed, each with its code.
 
 use std::collections::BTreeMap;
 
@@ -67,19 +67,6 @@ impl SecretRejection {
             Self::NoVersion(..) => "no_such_version",
             Self::Current(..) => "current_version",
             Self::InUse { .. } => "in_use",
-        }
-    }
-
-    /// A hint on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::Withheld(_) => {
-                "`swell secret ls` shows what each is for; the pipeline's owner changes that with `swell secret set`".into()
-            }
-            Self::NoVersion(name, _) => format!("`swell secret history {name}` lists them"),
-            Self::Current(name, _) => format!("replace it first: `swell secret rotate {name}`"),
-            Self::InUse { .. } => "first deploy a release that does not need it; after `swell secret rm --force`, no further target can start this one, unless `--env` leaves it a general value that it may use".into(),
-            Self::Source(_) => "ask an administrator to give the pipeline its source or its name".into(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reasons why a change to the servers is refused, each with its code and a hint.
+//! Reasons why a change to the servers is refused, each with its code.
 
 use std::collections::BTreeSet;
 
@@ -73,47 +73,6 @@ impl ServerRejection {
             Self::CannotLead(_) | Self::NoSuccessor => "cannot_lead",
             Self::LevelUnsupported { .. } | Self::LevelLowered(_) | Self::LevelTooLow { .. } => {
                 "feature_level"
-            }
-        }
-    }
-
-    /// A hint on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::Unknown(_)
-            | Self::WrongState { .. }
-            | Self::CannotLead(_)
-            | Self::NoSuccessor => {
-                "`swell cluster status` shows the servers and what is wrong with each".into()
-            }
-            Self::Taken { holder, .. } => format!(
-                "if this server replaces that one, run `swell cluster remove {holder}` first; \
-                 else give it another --name or --peer-advertise"
-            ),
-            Self::TooMany(_) => "remove one first with `swell cluster remove`".into(),
-            Self::Loopback { .. } => {
-                "start the one on loopback with a --listen or --peer-listen that other \
-                 machines reach"
-                    .into()
-            }
-            Self::LastVoter(_) => {
-                "join another server first: `swell cluster token --role server`".into()
-            }
-            Self::MajorityAtRisk { .. } => {
-                "bring those servers back or remove them first; with --force the cluster takes \
-                 no change until they are back"
-                    .into()
-            }
-            Self::LevelUnsupported { level, .. } => {
-                format!("run a version there that supports level {level}")
-            }
-            Self::LevelLowered(_) => {
-                "to go back, restore a backup from before the level was raised".into()
-            }
-            Self::LevelTooLow { needed, .. } => {
-                format!(
-                    "upgrade all servers, then run `swell cluster raise-feature-level {needed}`"
-                )
             }
         }
     }

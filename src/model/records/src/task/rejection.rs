@@ -36,22 +36,4 @@ impl TaskRejection {
             Self::MigrationPending(_) => "migration_pending",
         }
     }
-
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::NotOpen(..) => "nothing: the agent drops the attempt".into(),
-            Self::NotCancelable(id, _) | Self::NothingToResolve(id, _) => {
-                format!("`swell task show {id}` shows its state")
-            }
-            Self::Undefined { kind, known, .. } if known.is_empty() => {
-                format!("add a section `[{kind}.NAME]` to swell.toml")
-            }
-            Self::Undefined { known, .. } => format!("name one of these: {}", known.join(", ")),
-            Self::TooManyOpen(_) => "wait, or cancel one with `swell task cancel`".into(),
-            Self::MigrationPending(rollout) => {
-                format!("`swell why {rollout}` says what the migration waits for")
-            }
-        }
-    }
 }

@@ -66,46 +66,4 @@ impl TeamRejection {
             Self::NoGrant { .. } | Self::NoServiceAccount(_) => "not_found",
         }
     }
-
-    /// Advice on how to resolve the rejection.
-    pub fn hint(&self) -> String {
-        match self {
-            Self::EnvironmentNotAllowed { team, environment } => {
-                format!("an administrator can run `swell team allow {team} --env {environment}`")
-            }
-            Self::DomainNotAllowed { team, host } => {
-                format!("an administrator can run `swell team allow {team} --domain {host}`")
-            }
-            Self::SourceNotAllowed { team, .. } => {
-                format!("an administrator can run `swell team allow {team} --source ADDRESS`")
-            }
-            Self::QueryNotAllowed(_) => {
-                "give each metric in the query the label pipeline=\"${pipeline}\" or \
-                 release=\"${release}\", and remove any comment"
-                    .into()
-            }
-            Self::ForeignRepository { .. } => {
-                "use a repository of the same team, or ask an administrator".into()
-            }
-            Self::NameTaken(_) => {
-                "choose another name, or ask an administrator for `swell team transfer`".into()
-            }
-            Self::NameWithoutTeam(_) => {
-                "an administrator can give it to a team with `swell team transfer`".into()
-            }
-            Self::HostTaken(_) => "choose another host, or ask an administrator".into(),
-            Self::TeamNeeded => "name one with `--team`; `swell team ls` lists them".into(),
-            Self::NotEmpty { .. } => "remove that first, or see `swell team transfer`".into(),
-            Self::DefaultTeam => "leave it empty instead".into(),
-            Self::LastOwner(team) => {
-                format!("add another first: `swell grant add NAME owner --team {team}`")
-            }
-            Self::NoGrant { .. } => "`swell grant ls` lists the grants".into(),
-            Self::NotListed { team, .. } => format!("`swell team show {team}` lists them"),
-            Self::NoServiceAccount(id) | Self::ServiceAccountExists(id) => {
-                format!("`swell team show {}` lists the service accounts", id.team)
-            }
-            Self::TooMany { .. } => "remove some first".into(),
-        }
-    }
 }

@@ -68,7 +68,8 @@ fn check_untried(accessory: &Deployment, deploy: &RolloutHead) -> Result<(), Rul
         return Ok(());
     };
     let accessory = accessory.pipeline.clone();
-    Err(AccessoryRejection::NotStarted { accessory, rollout: tried.rollout }.into())
+    let deploy = Some((deploy.environment.clone(), deploy.release.clone()));
+    Err(AccessoryRejection::NotStarted { accessory, rollout: tried.rollout, deploy }.into())
 }
 
 /// Every deploy waits for an accessory's first start. Only a first deploy and a migration wait for

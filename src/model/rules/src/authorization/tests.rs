@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use swell_records::remedy::Repeat;
 use swell_records::{
     command::Action,
     domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site},
@@ -430,5 +431,8 @@ fn refusals_of_a_first_day_say_what_is_missing() {
     assert!(refusal.to_string().contains("you need a role in a team"), "{refusal}");
 
     let shared = SecretAction::Revoke { id: name("db"), version: 1, why: None };
-    assert!(world.by(Role::Member, "paula", shared).unwrap_err().hint().contains("--pipeline"));
+    assert_eq!(
+        world.by(Role::Member, "paula", shared).unwrap_err().remedies(),
+        [Repeat::WithOwnPipeline.into()]
+    );
 }

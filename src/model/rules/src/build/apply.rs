@@ -5,7 +5,7 @@ use swell_records::{
     build::{
         ATTEMPTS_MAX, AttemptEnd, Build, BuildAction, BuildByCommit, BuildFailure, BuildState,
         Cause, LossReason, OUTPUT_BYTES_MAX, Phase, PhaseRecord, PipelineLoad, QueuedByRef,
-        Resources, cache::Reuse, queued_by_ref_prefix,
+        Resources, UnusableImage, cache::Reuse, queued_by_ref_prefix,
     },
     event::{DataKey, EventKind},
     rejection::{RefusedStep, Rejection, RuleError},
@@ -119,9 +119,14 @@ pub(crate) fn apply<T: Tables>(
             if build.state != BuildState::Uploading {
                 return Err(illegal(&build, RefusedStep::SucceedEarly));
             }
-            if let Some((reason, hint)) = unusable_image(context.tables, &build.pipeline, file)? {
-                let failure =
-                    BuildFailure { phase: Phase::Package, reason, hint, output: String::new() };
+            if let Some(image) = unusable_image(context.tables, &build.pipeline, file)? {
+                let failure = BuildFailure {
+                    phase: Phase::Package,
+                    reason: image.to_string(),
+                    hint: String::new(),
+                    output: String::new(),
+                };
+                last_attempt(&mut build)?.unusable_image = Some(image);
                 return end_attempt(context, build, AttemptEnd::Failed(failure), *log);
             }
             let mut file = PipelineFile::clone(file);
@@ -404,18 +409,17 @@ fn cut_front(output: &str) -> String {
     }
 }
 
-/// Why no release can be made with the images that `file` names, and what to do about it.
+/// Why no release can be made with the images that `file` names.
 fn unusable_image<T: Tables>(
     tables: &T,
     pipeline: &PipelineName,
     file: &PipelineFile,
-) -> Result<Option<(String, String)>, RuleError> {
+) -> Result<Option<UnusableImage>, RuleError> {
     if let Some(name) = pin::missing(tables, pipeline, file)? {
-        let hint = "`swell image ls` lists them; an administrator adds one with \
-                    `swell image import` or `swell image pull`";
-        return Ok(Some((format!("the cluster has no image `{name}`"), hint.to_owned())));
+        return Ok(Some(UnusableImage::Missing(name.to_string())));
     }
-    Ok(pin::without_entry_point(tables, pipeline, file)?.map(pin::entry_point_unknown))
+    let name = pin::without_entry_point(tables, pipeline, file)?;
+    Ok(name.map(|name| UnusableImage::EntryPointUnknown(name.to_string())))
 }
 
 fn cancel<T: Tables>(

@@ -49,6 +49,7 @@ pub(super) fn assign<T: Tables>(
         unisolated: None,
         facts: Default::default(),
         built: None,
+        unusable_image: None,
         log: None,
         end: None,
         ended_at: None,

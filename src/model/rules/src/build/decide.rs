@@ -45,6 +45,7 @@ mod tests {
             unisolated: None,
             facts: Default::default(),
             built: None,
+            unusable_image: None,
             log: None,
             end: None,
             ended_at: None,

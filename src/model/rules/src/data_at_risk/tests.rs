@@ -94,8 +94,10 @@ fn whatever_stops_the_instance_needs_consent() {
         let refusal = world.try_apply(action.clone()).unwrap_err();
         assert_eq!(refusal.code(), "data_at_risk", "{action:?}");
         assert!(refusal.to_string().contains("./db/rows.sqlite3"), "{refusal}");
-        assert!(refusal.hint().contains("--allow-data-loss"));
-        world.clone().ok(Action::with_data_loss(action, true));
+        let allowed = crate::remedy::action(&world.tables, &refusal.remedies()[0], Some(&action));
+        let allowed = allowed.unwrap().unwrap();
+        assert_eq!(allowed, Action::with_data_loss(action, true));
+        world.clone().ok(allowed);
     }
 }
 

@@ -6,7 +6,7 @@ use swell_records::{
     event::{DataKey, EventKind},
     fleet::{Environment, EnvironmentMembers, chunk::change_set, members},
     rejection::{Rejection, RuleError},
-    rollout::{Deployment, deployed::deployments_in},
+    rollout::{BlockReason, Deployment, deployed::deployments_in},
     tables::{Record, Tables, key},
 };
 use swell_values::{
@@ -52,10 +52,13 @@ pub(super) fn set_members<T: Tables>(
 }
 
 fn check_not_frozen(environment: &Environment, now: Timestamp) -> Result<(), Rejection> {
-    if freeze(environment, now).is_some() {
-        Err(Rejection::Frozen(Subject::Environment(environment.name.clone())))
-    } else {
-        Ok(())
+    let name = environment.name.clone();
+    match freeze(environment, now) {
+        None => Ok(()),
+        Some(BlockReason::Window { name: window, .. }) => {
+            Err(Rejection::FrozenByWindow { environment: name, window })
+        }
+        Some(_) => Err(Rejection::Frozen(Subject::Environment(name))),
     }
 }
 

@@ -4,7 +4,7 @@ use swell_records::{
     authority::{AUTHORITIES_KEPT, Authority},
     event::EventKind,
     identity::{Applicant, IdentityAction, IdentityRejection},
-    rejection::RuleError,
+    rejection::{InvalidValue, RuleError},
     server::{ServerRejection, Servers},
     tables::Tables,
     token::{Credential, Grant, JoinTerms, RENEWAL_GRACE},
@@ -158,10 +158,7 @@ fn set_server_key<T: Tables>(
 fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
     let JoinTerms { uses_left, regions, zones, labels, addresses, environments } = terms;
     if !Role::JOINING.contains(&role) {
-        return Err(invalid(
-            "role",
-            "only servers, agents, runners and gateways join; `swell token create` is for people",
-        ));
+        return Err(InvalidValue::RoleDoesNotJoin.into());
     }
     if *uses_left == 0 {
         return Err(invalid("uses", "a join token must allow at least one use"));

@@ -30,7 +30,7 @@ pub enum PeerRefusal {
     Removed(u64),
     #[error(
         "server {0} presented a different key than it registered; if somebody else has the key \
-         of the CA, run `swell cluster ca rotate`"
+         of the CA, the CA must be rotated"
     )]
     OtherKey(u64),
 }

@@ -1,6 +1,7 @@
 //! Joining, renewal and the CA.
 
 use std::collections::BTreeMap;
+use swell_records::remedy::{Manage, Step};
 
 use swell_records::{
     authority::{AUTHORITIES_KEPT, Authority},
@@ -120,9 +121,9 @@ fn joiner_claims_only_what_its_token_allows() {
 }
 
 #[test]
-fn hint_for_a_refused_claim_names_the_option_that_helps() {
+fn remedy_for_a_refused_claim_names_the_option_that_helps() {
     let mut world = joined();
-    let mut hint = |zone, address| {
+    let mut remedy = |zone, address| {
         let applicant = Applicant::Agent {
             name: "db".into(),
             region: None,
@@ -130,13 +131,11 @@ fn hint_for_a_refused_claim_names_the_option_that_helps() {
             labels: BTreeMap::new(),
             address,
         };
-        world.try_apply(join(1, 11, applicant)).unwrap_err().hint()
+        world.try_apply(join(1, 11, applicant)).unwrap_err().remedies().remove(0)
     };
 
-    assert!(hint(Some("b".into()), None).contains("`swell cluster token` with --zone"));
-    assert!(
-        hint(None, Some([192_u8, 0, 2, 7].into())).contains("the --address that it connects from")
-    );
+    assert_eq!(remedy(Some("b".into()), None), Manage::CreateJoinTokenFor("zone".into()).into());
+    assert_eq!(remedy(None, Some([192_u8, 0, 2, 7].into())), Step::UseOwnAddress.into());
 }
 
 #[test]

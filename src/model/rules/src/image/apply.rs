@@ -6,7 +6,7 @@ use swell_records::{
     event::{DataKey, EventKind},
     image::{ImageAction, ImageByName, StoredImage, find_stored, names_like, recordable},
     registry::Registries,
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, key},
 };
 use swell_values::{
@@ -77,11 +77,9 @@ fn check_quota<T: Tables>(context: &Context<'_, T>, team: &TeamName) -> Result<(
     {
         return Ok(());
     }
-    let why = format!(
-        "team {team} has reached its limit of {TEAM_IMAGES_MAX} images or {TEAM_BYTES_MAX}; remove \
-         some with `swell image rm`"
-    );
-    Err(invalid("image", why))
+    let team = team.clone();
+    Err(InvalidValue::ImageQuota { team, images: TEAM_IMAGES_MAX as u64, bytes: TEAM_BYTES_MAX }
+        .into())
 }
 
 /// Limits the images from the registry `host` to the teams whose sources contain them.

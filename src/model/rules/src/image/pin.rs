@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use swell_pipeline_file::{PipelineFile, Service};
 use swell_records::{
+    build::UnusableImage,
     pipeline::Pipeline,
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     release::StoredArtifact,
     repository::CommitId,
     tables::{ReadTables, Tables, TablesError},
@@ -19,7 +20,7 @@ use swell_values::{
 };
 
 use crate::{
-    context::{Context, invalid},
+    context::Context,
     ownership::{image_for, team_of_release},
     release::store::store_artifact,
 };
@@ -53,17 +54,6 @@ pub(crate) fn without_entry_point<'f, T: ReadTables>(
     Ok(None)
 }
 
-/// Why `args` cannot be used with the image `name`, and what to do about it.
-pub(crate) fn entry_point_unknown(name: &ImageName) -> (String, String) {
-    let why =
-        format!("`args` needs the entry point of `{name}`, which version 0.1.0 did not record");
-    let hint = format!(
-        "import the image again, with `swell image import FILE --name {name}` or \
-         `swell image pull {name}`, and make a new build; or write `command` instead of `args`"
-    );
-    (why, hint)
-}
-
 /// The services and accessories whose image's entry point gets arguments, from themselves or from
 /// one of their tasks.
 fn needing_entry_point(file: &PipelineFile) -> impl Iterator<Item = &Service> {
@@ -83,8 +73,9 @@ fn check_entry_points(file: &PipelineFile) -> Result<(), RuleError> {
         if let Some(name) = &service.image
             && service.pinned.as_ref().is_some_and(|image| image.entry_point().is_none())
         {
-            let (why, hint) = entry_point_unknown(name);
-            return Err(invalid("pipeline file", format!("{why}; {hint}")));
+            return Err(
+                InvalidValue::Image(UnusableImage::EntryPointUnknown(name.to_string())).into()
+            );
         }
     }
     Ok(())
@@ -168,8 +159,7 @@ fn pin_keeping<T: Tables>(
     }
     let built = file.build.pinned.as_ref().map(|built| Arc::clone(&built.image));
     if file.build.dockerfile.is_some() && built.is_none() {
-        let why = "it has `build.dockerfile`, but no image was built; upload one with `--image`";
-        return Err(invalid("pipeline file", why));
+        return Err(InvalidValue::ImageNotBuilt.into());
     }
 
     for service in file.service.values_mut().chain(file.accessory.values_mut()) {

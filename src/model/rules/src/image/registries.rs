@@ -6,7 +6,7 @@ use swell_pipeline_file::is_host_name;
 use swell_records::{
     event::{DataKey, EventKind},
     registry::{Registries, Registry, RegistryAction},
-    rejection::RuleError,
+    rejection::{InvalidValue, RuleError},
     tables::Tables,
     token::grant::joined,
 };
@@ -49,7 +49,7 @@ pub(crate) fn apply<T: Tables>(
         }
         RegistryAction::Remove { host } => {
             let host = registry_name(host);
-            all.allowed.remove(&host).ok_or_else(|| unlisted("registry"))?;
+            all.allowed.remove(&host).ok_or(InvalidValue::RegistryUnlisted)?;
             let event = context.event(Subject::Cluster, EventKind::ClusterRegistryRemoved);
             event.data(DataKey::Host, host);
         }
@@ -60,7 +60,7 @@ pub(crate) fn apply<T: Tables>(
             event.data(DataKey::Host, host);
         }
         RegistryAction::RemovePackageHost { host } => {
-            all.package_hosts.remove(host).ok_or_else(|| unlisted("package-host"))?;
+            all.package_hosts.remove(host).ok_or(InvalidValue::PackageHostUnlisted)?;
             let event = context.event(Subject::Cluster, EventKind::ClusterPackageHostRemoved);
             event.data(DataKey::Host, host);
         }
@@ -70,10 +70,6 @@ pub(crate) fn apply<T: Tables>(
     }
     context.tables.put(&all)?;
     Ok(Subject::Cluster)
-}
-
-fn unlisted(command: &str) -> RuleError {
-    invalid("host", format!("it is not listed; `swell {command} ls` shows those that are"))
 }
 
 fn set<T: Tables>(
@@ -152,11 +148,7 @@ fn is_host(text: &str) -> bool {
 fn check_mirrors(allowed: &BTreeMap<String, Registry>) -> Result<(), RuleError> {
     for mirror in allowed.values().flat_map(|registry| &registry.mirrors) {
         if allowed.get(mirror).is_some_and(|listed| !listed.is_for_all_teams) {
-            let why = format!(
-                "as a mirror, all of `{mirror}` would be open to teams whose sources lack it; \
-                 write the mirror as {mirror}/PATH, or add that registry with `--teams all`"
-            );
-            return Err(invalid("mirror", why));
+            return Err(InvalidValue::OpenMirror(mirror.clone()).into());
         }
     }
     Ok(())

@@ -7,11 +7,11 @@ use swell_records::{
     build::BuildByCommit,
     event::{DataKey, EventKind},
     pipeline::{
-        Address, CONCURRENCY_MAX, ConsideredRef, Pipeline, PipelineAction, PipelineEdit,
-        RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX, SkipReason, Source, considered_key,
-        scheduling::Scheduling,
+        Address, AddressError, CONCURRENCY_MAX, ConsideredRef, Pipeline, PipelineAction,
+        PipelineEdit, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX, SkipReason, Source,
+        considered_key, scheduling::Scheduling,
     },
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     release::Release,
     repository::{CommitId, Repository},
     rollout::FORMER_RELEASES_KEPT,
@@ -115,7 +115,10 @@ fn check<T: Tables>(context: &Context<'_, T>, draft: &Pipeline) -> Result<(), Ru
             }
         }
         Source::Remote(address) => {
-            address.parse::<Address>().map_err(|error| invalid("source", error.to_string()))?;
+            address.parse::<Address>().map_err(|error| match error {
+                AddressError::Credentials => InvalidValue::CredentialsInSource.into(),
+                AddressError::Malformed => invalid("source", error.to_string()),
+            })?;
         }
     }
     Ok(())

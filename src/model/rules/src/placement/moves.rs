@@ -4,7 +4,7 @@ use roaring::RoaringBitmap;
 use swell_records::{
     event::{DataKey, EventKind},
     fleet::{Target, connected_of, existing_of},
-    placement::{Binding, BoundData, DataMove, MovedData, PlacementRejection},
+    placement::{Binding, BoundData, DataMove, MovedData, PlacementRejection, StillRuns},
     rejection::{InvalidValue, RuleError},
     rollout::Deployment,
     tables::{ReadTables, Tables, key},
@@ -122,7 +122,15 @@ fn check_stopped<T: ReadTables>(
     };
     if may_run {
         let target = from.info.name.clone();
-        return Err(PlacementRejection::NotStopped { service: service.clone(), target }.into());
+        let because = if connected_of(tables, &[from.index].into())?.is_empty() {
+            StillRuns::Unreachable
+        } else if is_placed || deployment.is_detached() {
+            StillRuns::Assigned
+        } else {
+            StillRuns::Stopping
+        };
+        let service = service.clone();
+        return Err(PlacementRejection::NotStopped { service, target, because }.into());
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use roaring::RoaringBitmap;
 use swell_pipeline_file::Service;
 use swell_records::{
     placement::{Absence, PlacedService, Placement, PlacementRejection, Shortfall},
-    rejection::RuleError,
+    rejection::{InvalidValue, RuleError},
     release::Release,
     rollout::{Deployment, Purpose, Rollout},
     tables::{ReadTables, TablesError},
@@ -14,7 +14,6 @@ use swell_records::{
 use swell_values::ids::ReleaseId;
 
 use super::assigned::services_of;
-use crate::context::invalid;
 
 /// Rejects a release that `placement` leaves without a service, through the release's own settings.
 pub(crate) fn check_placeable(
@@ -32,18 +31,18 @@ pub(crate) fn check_placeable(
                     deployment: deployment.id(),
                     service: service.clone(),
                     target: target.clone(),
+                    select: settings.select.clone(),
                 }
                 .into());
             }
             // A rollback with a missing service is better than no rollback.
             Some(Shortfall::NoTarget { select }) if purpose == Purpose::Deploy => {
-                let environment = &deployment.environment;
-                let needed = match joined_labels(select) {
-                    labels if labels.is_empty() => "a connected target".to_owned(),
-                    labels => format!("a target with {labels}"),
-                };
-                let why = format!("service {service} needs {needed}, and {environment} has none");
-                return Err(invalid("select", why));
+                return Err(InvalidValue::NoSelectedTarget {
+                    service: service.clone(),
+                    environment: deployment.environment.clone(),
+                    select: select.clone(),
+                }
+                .into());
             }
             _ => check_lower_count(&deployment.placement, entry)?,
         }
@@ -82,9 +81,7 @@ pub(crate) fn planned_targets(
     if release.file.service.is_empty() || purpose == Purpose::Rollback {
         return Ok(targets);
     }
-    let why = "the targets of its services are all cordoned, drained or removed; `swell status` \
-               says where they are placed";
-    Err(invalid(&format!("deploy of {}", release.id), why))
+    Err(InvalidValue::TargetsWithdrawn(release.id.clone()).into())
 }
 
 /// Whether a deploy would test nothing on one of its `planned` targets, because services have been

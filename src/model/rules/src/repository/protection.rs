@@ -5,7 +5,7 @@
 use swell_records::{
     event::{DataKey, EventKind},
     pipeline::scheduling::covers,
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     repository::{RefUpdate, Repository},
     tables::Tables,
 };
@@ -78,13 +78,7 @@ pub(super) fn unprotect<T: Tables>(
     let subject = Subject::Repository(name.clone());
     let mut repository = context.repository(name)?;
     if !repository.protected.remove(pattern) {
-        return Err(invalid(
-            "branch",
-            format!(
-                "the name is not among the protected names and patterns that `swell repo show \
-                 {name}` lists"
-            ),
-        ));
+        return Err(InvalidValue::NotProtected(name.clone()).into());
     }
 
     context.tables.put(&repository)?;

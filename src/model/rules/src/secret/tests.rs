@@ -521,16 +521,6 @@ fn value_of_an_environment_is_in_use_only_where_a_release_gets_it() {
 }
 
 #[test]
-fn hint_for_a_secret_in_use_says_that_the_general_value_may_take_its_place() {
-    let in_use = SecretRejection::InUse {
-        name: name("db"),
-        pipeline: name("shop"),
-        environment: name("production"),
-    };
-    assert!(in_use.hint().contains("general value"), "{}", in_use.hint());
-}
-
-#[test]
 fn reconfiguration_keeps_the_running_version_unless_it_is_revoked() {
     let (mut world, file) = fleet();
     world.ok(set(None, shop()));

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use swell_records::{
     event::{DataKey, EventKind},
-    rejection::RuleError,
+    rejection::{InvalidValue, RuleError},
     server::{Server, ServerAction, ServerInfo, ServerRejection, ServerState, Servers},
     tables::Tables,
 };
@@ -222,10 +222,7 @@ fn check_info(servers: &Servers, server: u64, info: &ServerInfo) -> Result<(), R
     }
 
     if info.name.as_str().parse::<u64>().is_ok() {
-        return Err(invalid(
-            "name of a server",
-            "a number would be mistaken for a server id; choose another name with --name",
-        ));
+        return Err(InvalidValue::NumericServerName.into());
     }
 
     for (holder, other) in servers.members.iter().filter(|(id, _)| **id != server) {

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
+use swell_records::remedy::Repeat;
 
 use proptest::prelude::*;
 use swell_records::{
@@ -130,7 +131,10 @@ fn refused_removal_names_the_unhealthy_servers_and_the_way_out() {
         refusal.to_string(),
         "without server 2 no majority of 3 voters would be left; not healthy: server 3, server 4"
     );
-    assert!(refusal.hint().contains("--force"), "{}", refusal.hint());
+    assert_eq!(
+        Rejection::from(refusal).remedies().last(),
+        Some(&Repeat::ForceServerRemoval.into())
+    );
 }
 
 #[test]

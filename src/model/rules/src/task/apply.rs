@@ -5,7 +5,7 @@ use swell_records::{
     event::{DataKey, EventKind},
     fleet::Target,
     gate::Gate,
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     release::Release,
     rollout::RolloutHead,
     tables::{Record, Tables, key},
@@ -500,11 +500,7 @@ fn resolve<T: Tables>(
         Decision::Succeeded => TaskState::Succeeded,
         Decision::Failed => TaskState::Failed,
         Decision::Retry if run.rollout().is_some() && step_of(context, &run)?.is_none() => {
-            return Err(invalid(
-                "decision",
-                "the task cannot be retried, because its rollout has ended; say whether it \
-                 succeeded or failed",
-            ));
+            return Err(InvalidValue::RetryTooLate(id).into());
         }
         Decision::Retry => TaskState::Queued,
     };

@@ -3,6 +3,7 @@
 mod cleanup;
 
 use std::collections::BTreeMap;
+use swell_records::remedy::Remedy;
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
@@ -189,12 +190,9 @@ fn quarantine_outlasts_undeploy_and_renames() {
     let rename = EnvironmentAction::Rename { name: name("production"), to: name("live") };
     let deployed = Blocker::Deployment { environment: name("production"), pipeline: name("shop") };
     assert_eq!(blockers(&mut world, rename.clone()), [deployed]);
-    assert!(
-        world
-            .try_apply(rename.clone())
-            .unwrap_err()
-            .hint()
-            .contains("`swell undeploy shop --env production`")
+    assert_eq!(
+        world.try_apply(rename.clone()).unwrap_err().remedies(),
+        [Remedy::Undeploy(name("shop/production"))]
     );
 
     world.ok(undeploy());

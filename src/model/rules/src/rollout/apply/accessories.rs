@@ -5,7 +5,7 @@ use swell_records::{
     accessory::{AccessoryRejection, ApplyAccessory},
     event::{DataKey, EventKind},
     protection::ProtectionRejection,
-    rejection::{RefusedStep, Rejection, RuleError},
+    rejection::{InvalidValue, RefusedStep, Rejection, RuleError},
     release::Release,
     rollout::{Deployment, Purpose, RolloutHead, RolloutState, StartReason, reason::given},
     secret::ReleaseSecrets,
@@ -31,7 +31,7 @@ use crate::{
         refusals::check_data,
     },
     archive::apply::remove_release,
-    context::{Context, invalid},
+    context::Context,
     detachment,
     policy::{check_entry, promotion_left},
     release::uses,
@@ -148,7 +148,7 @@ fn source<T: Tables>(
         if wanted.release.is_none() {
             detachment::check_attached(context.tables, &owner.environment, &owner.pipeline)?;
         }
-        return Err(invalid("release", format!("name one of {} with --release", owner.pipeline)));
+        return Err(InvalidValue::DefiningReleaseNeeded(owner.pipeline).into());
     };
 
     // An accessory's release exists in one environment, so its source needs the promotion.

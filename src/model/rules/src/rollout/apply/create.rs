@@ -6,7 +6,7 @@ use swell_records::{
     event::{DataKey, EventKind},
     gate::Gate,
     protection::Statement,
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{
         BlockReason, Deployment, EndReason, OpenRollout, Purpose, Quarantined, RollbackReason,
@@ -30,7 +30,7 @@ use super::{
     traffic,
 };
 use crate::{
-    context::{Context, invalid},
+    context::Context,
     copies, data_at_risk, detachment,
     policy::check_request,
     rollout::planning::{blocked, check_release, settings},
@@ -72,7 +72,7 @@ pub(crate) fn create<T: Tables>(
     let mut deployment = context.deployment(request.environment, &release.id.pipeline)?;
     check_release(context.tables, &environment, &release, Some(&deployment), request.purpose)?;
     if request.is_forced && request.reason.why().is_none() {
-        return Err(invalid("force", "a forced deploy needs a reason, given with `--why`"));
+        return Err(InvalidValue::ForceWithoutReason.into());
     }
 
     let mut clearance = check_request(

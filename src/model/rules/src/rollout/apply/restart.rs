@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use swell_records::{
     event::{DataKey, EventKind},
     fleet::{Target, cordoned_of, members},
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     rollout::{Deployment, Healing, Restart, RestartState},
     tables::{Tables, key},
 };
@@ -44,11 +44,12 @@ pub(crate) fn request<T: Tables>(
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
     }
     if let Some(watch) = deployment.recheck().and(deployment.open_watch()) {
-        let why = format!(
-            "it would stop {}, which has users; roll back or promote {} first",
-            watch.old, watch.rollout
-        );
-        return Err(invalid("restart", why));
+        return Err(InvalidValue::RestartInRecheck {
+            environment: name.clone(),
+            old: watch.old.clone(),
+            rollout: watch.rollout,
+        }
+        .into());
     }
     if deployment.open_restart().is_some() {
         return Err(Rejection::Restarting {

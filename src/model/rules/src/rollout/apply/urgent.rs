@@ -5,7 +5,7 @@ use swell_records::{
     event::EventKind,
     gate::Gate,
     protection::Statement,
-    rejection::{RefusedStep, RuleError},
+    rejection::{InvalidValue, RefusedStep, RuleError},
     rollout::{DeployOptions, Purpose, RolloutState},
     tables::Tables,
 };
@@ -16,7 +16,7 @@ use super::{
     forward, hold,
     steps::{illegal, named_event, open_head, save_head},
 };
-use crate::context::{Context, invalid};
+use crate::context::Context;
 
 /// Creates the rollout that a person requested. An urgent deploy takes over an open deploy of the
 /// same release, because it would otherwise wait for that rollout's bakes.
@@ -79,7 +79,7 @@ pub(super) fn skip_bakes<T: Tables>(
         return Err(illegal(&rollout, RefusedStep::Promote));
     }
     if why.is_none() {
-        return Err(invalid("why", "skipping all bakes needs a reason"));
+        return Err(InvalidValue::SkipWithoutReason.into());
     }
 
     named_event(context, &rollout, EventKind::RolloutBakesSkipped).why_given(why.as_ref());

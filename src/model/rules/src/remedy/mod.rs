@@ -1,0 +1,5 @@
+//! What following a remedy does.
+
+mod action;
+
+pub use self::action::action;
