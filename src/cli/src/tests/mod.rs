@@ -15,6 +15,7 @@ mod looking_back;
 mod newer_server;
 mod output;
 mod overview;
+mod remedies;
 mod traffic;
 mod tree;
 mod unhealthy;

@@ -9,7 +9,6 @@ use swell_records::{
     release::Release,
     rollout::{Deployment, Purpose, Rollout},
     tables::{ReadTables, TablesError},
-    token::grant::joined_labels,
 };
 use swell_values::ids::ReleaseId;
 

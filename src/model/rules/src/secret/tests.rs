@@ -16,8 +16,7 @@ use swell_records::{
         RolloutAction,
     },
     secret::{
-        Content, NewVersion, Purpose, Scope, SealedValue, Secret, SecretAction, SecretRejection,
-        VaultReference,
+        Content, NewVersion, Purpose, Scope, SealedValue, Secret, SecretAction, VaultReference,
     },
     tables::{ReadTables, Scan, key},
 };

@@ -131,10 +131,7 @@ fn refused_removal_names_the_unhealthy_servers_and_the_way_out() {
         refusal.to_string(),
         "without server 2 no majority of 3 voters would be left; not healthy: server 3, server 4"
     );
-    assert_eq!(
-        Rejection::from(refusal).remedies().last(),
-        Some(&Repeat::ForceServerRemoval.into())
-    );
+    assert_eq!(refusal.remedies().last(), Some(&Repeat::ForceServerRemoval.into()));
 }
 
 #[test]
