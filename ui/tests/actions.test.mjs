@@ -73,6 +73,19 @@ suite("actions by keyboard", async ({ cluster, check }) => {
     assert.equal((await deployment()).stable, "shop@1");
   });
 
+  await check("a refusal offers its remedy as a button", async (open) => {
+    const page = await open("/ui/pipelines/shop", { expected: /status of 409/ });
+    await activate(page.getByRole("button", { name: "Deploy", exact: true }).first());
+    const dialog = page.getByRole("dialog");
+    await dialog.getByRole("combobox", { name: "Release" }).selectOption("shop@1");
+    await activate(dialog.getByRole("button", { name: "Deploy", exact: true, disabled: false }));
+    await shows(dialog.getByRole("alert"), "production is frozen");
+
+    await act(dialog.getByRole("list", { name: "Remedies" }), "Unfreeze", { command: "swell env unfreeze production" });
+    assert.ok(!(await cluster.get("/v1/environments/production")).frozen);
+    await cluster.swell(["env", "freeze", "production", "--why", "An incident"]);
+  });
+
   await check("unfreeze, and clear a quarantine", async (open) => {
     const page = await open("/ui/environments");
     await act(page, "Unfreeze", { command: "swell env unfreeze production" });

@@ -384,6 +384,9 @@ mod tests {
         assert_eq!(json["holder"], "rollout/r7");
         assert_eq!(json["type"], "urn:groundswell:problem:held");
         assert!(json["hint"].as_str().unwrap().contains("swell abort r7"));
+        assert_eq!(json["remedies"][0]["kind"], "wait");
+        assert_eq!(json["remedies"][1]["command"], "swell abort r7");
+        assert_eq!(json["remedies"][1]["button"]["action"], "abort");
     }
 
     #[test]

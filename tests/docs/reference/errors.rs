@@ -17,7 +17,7 @@ const SECTIONS: &[(&str, &str)] = &[
         "api",
         "## Errors of the API\n\n\
          A server answers with these codes, and `swell` passes them on. The `hint` of an error has the exact\n\
-         command for your case.",
+         command for your case, and its `remedies` have the same advice as data.",
     ),
     (
         "pipeline_file",

@@ -24,6 +24,7 @@
 
 {#if refusal}
   <button
+    type="button"
     class={["button", { small }]}
     aria-disabled="true"
     aria-describedby={id}
@@ -38,7 +39,7 @@
   </button>
   <span {id} role="tooltip" hidden={!anchor} style:--top="{anchor?.bottom}px" style:--right="{anchor?.right}px">{refusal}</span>
 {:else if answer}
-  <button class={["button", { primary, small }]} aria-haspopup="dialog" onclick={() => (actions.open = action)}>
+  <button type="button" class={["button", { primary, small }]} aria-haspopup="dialog" onclick={() => (actions.open = action)}>
     <Icon icon={action.icon} size={14} />{label}
   </button>
 {:else}

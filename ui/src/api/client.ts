@@ -2,6 +2,7 @@
 import createClient from "openapi-fetch";
 import { neutralizeAll } from "../text/neutralize";
 import type { paths } from "./schema";
+import type { Remedy } from "./types";
 
 const keyName = "swell.key";
 const requestTimeout = 30_000;
@@ -23,6 +24,7 @@ export class Problem extends Error {
     readonly retryable = true,
     /** The server's stable name for the reason. */
     readonly code?: string,
+    readonly remedies: Remedy[] = [],
   ) {
     super(detail);
   }
@@ -36,7 +38,7 @@ export class Problem extends Error {
 
 async function problemOf(response: Response): Promise<Problem> {
   const body = neutralizeAll(await response.json().catch(() => null));
-  if (body?.detail) return new Problem(response.status, body.detail, body.hint, body.retryable, body.code);
+  if (body?.detail) return new Problem(response.status, body.detail, body.hint, body.retryable, body.code, body.remedies);
   return new Problem(response.status, `The server answered with status ${response.status}.`, "Try again in a moment.");
 }
 

@@ -2,6 +2,8 @@
 <script lang="ts">
   import { Info, OctagonAlert, TriangleAlert } from "lucide";
   import type { Snippet } from "svelte";
+  import Remedies from "../actions/Remedies.svelte";
+  import type { Remedy } from "../api/types";
   import { asSentence } from "../text/format";
   import Icon from "./Icon.svelte";
   import Sentence from "./Sentence.svelte";
@@ -11,17 +13,19 @@
     tone?: Tone;
     text: string;
     hint?: string | null;
+    /** The hint as data. If there are any, they take its place. */
+    remedies?: Remedy[];
     alert?: boolean;
     children?: Snippet;
   }
-  let { tone = "warn", text, hint, alert = false, children }: Props = $props();
+  let { tone = "warn", text, hint, remedies = [], alert = false, children }: Props = $props();
 </script>
 
 <div class="notice" data-tone={tone} role={alert ? "alert" : undefined}>
   <span class="row toned"><Icon icon={tone === "bad" ? OctagonAlert : tone === "warn" ? TriangleAlert : Info} /></span>
   <div class="text">
     <p class={{ strong: hint }}><Sentence {text} begins /></p>
-    {#if hint}<p class="muted"><Sentence text={asSentence(hint)} /></p>{/if}
+    {#if remedies.length > 0}<Remedies {remedies} />{:else if hint}<p class="muted"><Sentence text={asSentence(hint)} /></p>{/if}
   </div>
   {@render children?.()}
 </div>

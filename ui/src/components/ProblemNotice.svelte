@@ -6,6 +6,6 @@
   let { problem, retry }: { problem: Problem; retry?: () => void } = $props();
 </script>
 
-<Notice text={problem.detail} hint={problem.hint} alert>
+<Notice text={problem.detail} hint={problem.hint} remedies={problem.remedies} alert>
   {#if retry}<button type="button" class="button small" onclick={retry}>Retry</button>{/if}
 </Notice>

@@ -74,7 +74,10 @@
 
 {#if overlay === "palette"}<Palette close={() => (overlay = undefined)} />{/if}
 {#if overlay === "help"}<Help close={() => (overlay = undefined)} />{/if}
-{#if actions.open}<ActionDialog action={actions.open} close={() => (actions.open = undefined)} />{/if}
+<!-- A remedy in one dialog can open another, which must not inherit what was entered. -->
+{#key actions.open}
+  {#if actions.open}<ActionDialog action={actions.open} close={() => (actions.open = undefined)} />{/if}
+{/key}
 {#if session.offeredCode}<OfferedLink code={session.offeredCode} />{/if}
 <div role="status">
   {#if actions.done}<p class="done">{actions.done}</p>{/if}

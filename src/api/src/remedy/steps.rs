@@ -16,6 +16,7 @@ pub(super) fn repeat(change: &Repeat) -> Words {
         Repeat::IfStillWanted => {
             say("check the current state, then repeat the command if it still applies")
         }
+        Repeat::Queue => add("deploy when the freeze ends,", "--queue"),
         Repeat::AllowOutage => add("accept the outage", "--allow-outage")
             .and(" (together with `--dry-run`, that lists everything that stops)"),
         Repeat::AllowEmptyData => {

@@ -21,6 +21,7 @@ use swell_records::{
     command::Action,
     fleet::EnvironmentAction,
     pipeline::Pipeline,
+    remedy::Wait,
     rollout::{DeployOptions, Deployment, Rollout, RolloutAction, deployment_key},
     tables::{ReadTables as _, key},
 };
@@ -71,7 +72,7 @@ fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, P
     let CreateReconfiguration { pipeline, environment, file, variables, now, why, .. } = wanted;
     let _: Pipeline =
         existing(view, &key(pipeline.owner().as_str()), || Subject::Pipeline(pipeline.clone()))?;
-    rollouts::check_unfrozen(view, &environment, "try again later")?;
+    rollouts::check_unfrozen(view, &environment, Wait::Freeze.into())?;
 
     let deployment: Option<Deployment> = view.get(&deployment_key(&environment, &pipeline))?;
     let Some(release) = deployment.as_ref().and_then(reconfigurable).cloned() else {

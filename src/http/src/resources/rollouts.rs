@@ -31,6 +31,7 @@ use swell_records::{
     command::{Action, Outcome},
     fleet::Environment,
     rejection::Rejection,
+    remedy::{Remedy, Repeat},
     restore::Consent,
     rollout::{
         DeployOptions, Deployment, OpenRollout, Purpose, Rollout, RolloutAction, RolloutByPipeline,
@@ -254,13 +255,13 @@ pub fn plannable(
 
 /// Refuses a rollout in a frozen environment. Otherwise it would wait for the freeze to end, and
 /// then start when nobody expects it.
-pub fn check_unfrozen(view: &View, name: &EnvironmentName, way_out: &str) -> Result<(), Problem> {
+pub fn check_unfrozen(view: &View, name: &EnvironmentName, way_out: Remedy) -> Result<(), Problem> {
     let environment: Environment =
         existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
     let Some(freeze) = environment.frozen else { return Ok(()) };
     let detail = format!("{name} is frozen by {} ({})", freeze.by.name, freeze.why);
-    let hint = format!("{way_out}; `swell env unfreeze {name}` ends the freeze");
-    Err(Problem::new(StatusCode::CONFLICT, "frozen", detail, hint))
+    let remedies = [way_out, Remedy::Unfreeze(name.clone())];
+    Err(Problem::new(StatusCode::CONFLICT, "frozen", detail, "").remedies(&remedies))
 }
 
 /// The deployment that `rollout` changes, if it still exists.
@@ -371,7 +372,7 @@ pub async fn create(
         };
 
         if !queue {
-            check_unfrozen(view, &environment, "add --queue to deploy when the freeze ends")?;
+            check_unfrozen(view, &environment, Repeat::Queue.into())?;
         }
         plannable(view, environment, release, Purpose::Deploy, if_plan)
     };

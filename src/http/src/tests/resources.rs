@@ -235,7 +235,7 @@ async fn target_is_removed_by_an_admin_once_it_is_cordoned() {
         (
             StatusCode::CONFLICT,
             &json!(
-                "cordon it first with `swell fleet cordon web-1 --why TEXT`, or wait until it is lost"
+                "cordon the target with `swell fleet cordon web-1 --why TEXT`; or wait until web-1 is lost"
             )
         )
     );

@@ -12,6 +12,8 @@ use crate::restore::MigrationChoice;
 pub enum Repeat {
     /// Nothing, once the person has checked that the command still applies.
     IfStillWanted,
+    /// Lets a deploy wait for the end of a freeze.
+    Queue,
     AllowOutage,
     AllowEmptyData,
     /// Accepts the loss of a database file that an instance on this target has written.

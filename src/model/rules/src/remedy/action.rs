@@ -152,7 +152,7 @@ fn repeated<T: ReadTables>(
     let mut action = refused.plain().clone();
 
     match (change, &mut action) {
-        (Repeat::IfStillWanted | Repeat::AllowDataLoss(_), _) => {}
+        (Repeat::IfStillWanted | Repeat::Queue | Repeat::AllowDataLoss(_), _) => {}
         (
             Repeat::AllowOutage,
             Action::Fleet(
