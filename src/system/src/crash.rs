@@ -10,6 +10,7 @@
 //!   `DIR/name`. A test can thus arm a point at any moment. Only the first process to pass the
 //!   point dies, and a restart with the same environment survives. A file in `DIR` may also hold a
 //!   [`setting`], such as a clock offset or a disk delay.
+//! - `SWELL_POLICY_SPEED=n`: see [`policy_speed`].
 
 /// Passes the point `name`; dies there when the environment says so. `name` is `module::step`,
 /// unique in the program.
@@ -50,6 +51,20 @@ pub fn setting(_name: &str) -> i64 {
     0
 }
 
+/// How many times faster than usual the leader's grace periods pass. It is 1 unless a test says
+/// otherwise, and always 1 in a build without debug assertions.
+///
+/// Use it only where the leader times a policy before it proposes a command. Applying a command
+/// must not depend on it, and neither may a timeout that detects a failure, which a slow machine
+/// would then trigger.
+pub fn policy_speed() -> u32 {
+    #[cfg(debug_assertions)]
+    if let Some(speed) = *imp::POLICY_SPEED {
+        return speed.get();
+    }
+    1
+}
+
 /// Blocks this thread for as many milliseconds as the [`setting`] `name` says, which may change
 /// meanwhile.
 pub fn delay(name: &str) {
@@ -81,6 +96,7 @@ const PANIC_AT: &str = "SWELL_PANIC_AT";
 mod imp {
     use std::{
         collections::{BTreeMap, BTreeSet},
+        num::NonZeroU32,
         path::PathBuf,
         sync::{LazyLock, Mutex, PoisonError},
     };
@@ -120,6 +136,9 @@ mod imp {
     static PANICS: LazyLock<Mutex<Plan>> = LazyLock::new(|| Mutex::new(from_env(super::PANIC_AT)));
     static ARMED: LazyLock<Option<PathBuf>> =
         LazyLock::new(|| std::env::var_os(super::DIR).map(PathBuf::from));
+
+    pub(super) static POLICY_SPEED: LazyLock<Option<NonZeroU32>> =
+        LazyLock::new(|| std::env::var("SWELL_POLICY_SPEED").ok()?.parse().ok());
 
     fn from_env(name: &str) -> Plan {
         Plan::parse(&std::env::var(name).unwrap_or_default())

@@ -82,7 +82,7 @@ impl PeriodicTask for ConditionsTask {
         let found = findings.into_iter().map(|one| (context.describe)(one, now)).collect();
         let pause = CHECK_EVERY.max(began.elapsed() * PAUSE_FACTOR);
 
-        let awake = Millis(awake_clock::now().as_millis() as u64);
+        let awake = Millis(awake_clock::for_policies().as_millis() as u64);
         let recorded = RecordedCondition::all(&view)?;
         if let Some(action) = self.tracker.step(&recorded, found, awake) {
             context.propose(Self::NAME, action).await?;

@@ -26,23 +26,23 @@ struct Absences {
 impl AbsenceClock {
     /// Creates a clock that has not seen any target yet.
     pub fn new() -> Self {
-        Self { began: awake_clock::now(), absences: Mutex::new(Absences::default()) }
+        Self { began: awake_clock::for_policies(), absences: Mutex::new(Absences::default()) }
     }
 
     /// The time for which this leader has been watching.
     pub fn watched_for(&self) -> Millis {
-        Millis(awake_clock::now().saturating_sub(self.began).as_millis() as u64)
+        Millis(awake_clock::for_policies().saturating_sub(self.began).as_millis() as u64)
     }
 
     /// Records which targets are connected now.
     pub fn update(&self, connected: RoaringBitmap) {
-        self.absences().update(connected, awake_clock::now());
+        self.absences().update(connected, awake_clock::for_policies());
     }
 
     /// Returns the targets in `all` that have been disconnected for longer than the grace period,
     /// and are not `lost` already.
     pub fn gone(&self, all: &RoaringBitmap, lost: &RoaringBitmap) -> RoaringBitmap {
-        self.absences().gone(all, lost, awake_clock::now())
+        self.absences().gone(all, lost, awake_clock::for_policies())
     }
 
     fn absences(&self) -> MutexGuard<'_, Absences> {

@@ -107,7 +107,8 @@ impl Sessions {
         content: Arc<dyn ContentStore>,
         threads: &Threads,
     ) -> (Self, SessionTasks) {
-        let gateways = GatewaySessions::new(GATEWAY_GRACE, node.peers().cloned());
+        let grace = GATEWAY_GRACE / swell_system::crash::policy_speed();
+        let gateways = GatewaySessions::new(grace, node.peers().cloned());
         Self::start_with(node, server, content, gateways, threads)
     }
 

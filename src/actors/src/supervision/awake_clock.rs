@@ -32,6 +32,11 @@ pub(crate) fn now() -> Duration {
     CLOCK.lock().read(Instant::now())
 }
 
+/// Like [`now`], for timing grace periods. A test can make it run faster.
+pub(crate) fn for_policies() -> Duration {
+    now() * swell_system::crash::policy_speed()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
