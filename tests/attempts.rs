@@ -617,8 +617,9 @@ fn times_built(place: &Place, build: BuildId) -> usize {
 /// The child process of the tests that kill a runner. It acts as a server that runs the attempt
 /// in the given directory.
 #[tokio::test]
+#[ignore = "is started by the tests that kill a runner"]
 async fn child() {
-    let Some(root) = std::env::var_os("ATTEMPTS_TEST_ROOT") else { return };
+    let root = std::env::var_os("ATTEMPTS_TEST_ROOT").unwrap();
     let place = Place::open(Path::new(&root), Level::Full).await;
     place.run_to_end(BuildId(std::env::var("ATTEMPTS_TEST_BUILD").unwrap().parse().unwrap())).await;
 }
@@ -626,7 +627,7 @@ async fn child() {
 fn child_command(place: &Place, build: BuildId, crash_at: Option<&str>) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["--exact", "child", "--test-threads=1"])
+        .args(["--exact", "child", "--ignored", "--test-threads=1"])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());

@@ -19,7 +19,15 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    # A part takes at most 45 minutes. The rest is for compiling the dependencies.
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        # A change runs the quick tier, and the night every part of xtask/src/parts.rs.
+        part: >-
+          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["quick"]'
+          || '["quick", "faults", "cluster", "builds", "rollouts", "services", "upgrade", "vm", "simulation", "rest"]') }}
     # The tests need Debian 12, and root with the rights to mount and to create control groups.
     container:
       image: rust:1-bookworm
@@ -38,12 +46,8 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
-      - name: Quick tier
-        if: github.event_name == 'push' || github.event_name == 'pull_request'
-        run: .ci/run
-      - name: Full tier
-        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: .ci/run --full
+      - name: Test
+        run: .ci/run --full ${{ matrix.part }}
 
   # A new advisory is not the fault of a change, so it does not block pull requests.
   advisories:

@@ -90,8 +90,9 @@ while (1) {
 /// Not a real test. When the test binary is started again with a configuration, this function runs
 /// the agent, in a process that tests can kill.
 #[test]
+#[ignore = "is started by the tests of the agent"]
 fn agent_process() {
-    let Some(file) = std::env::var_os(AGENT_CONFIG) else { return };
+    let file = std::env::var_os(AGENT_CONFIG).unwrap();
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let mut settings: toml::Table = toml::from_str(&fs::read_to_string(file).unwrap()).unwrap();
     let servers = swell_session::Servers::local(
@@ -375,7 +376,7 @@ impl Target {
             None => Command::new(Programs::built().agent),
         };
         command
-            .args(["support::agent_process", "--exact", "--nocapture"])
+            .args(["support::agent_process", "--exact", "--ignored", "--nocapture"])
             .env(AGENT_CONFIG, &self.config);
         command
     }

@@ -12,7 +12,8 @@ use on_call::{OnCall, fill, small_disk};
 #[test]
 fn backup_that_fails_on_a_full_disk_is_reported_until_one_succeeds() {
     require_root();
-    let cluster = OnCall::start(Setup { servers: 1, runners: 1, ..Setup::default() });
+    let cluster =
+        OnCall::start(Setup { servers: 1, runners: 1, ..Setup::default() }.with_short_graces());
     let client = cluster.client();
     let disk = small_disk(&cluster.servers, "backups");
     let filler = fill(&disk);

@@ -2,7 +2,7 @@
 //! pushes, builds and rollouts. Each push must reach its expected outcome, no user may notice
 //! anything, and nothing may be left behind.
 //!
-//! `SEED=N SEEDS=5 cargo nextest run --workspace --all-features -P full -E 'test(/^chaos/)'`
+//! `SEED=N SEEDS=5 cargo nextest run --workspace --all-features -P long -E 'test(/^chaos/)'`
 //! repeats the round that began with seed N.
 
 use std::time::{Duration, Instant};

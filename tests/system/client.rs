@@ -18,7 +18,7 @@ use std::{
 use reqwest::{Method, RequestBuilder};
 use serde_json::Value;
 
-use crate::ports::ReservedPorts;
+use crate::{ports::ReservedPorts, teardown};
 
 /// The program under test.
 pub const SWELL: &str = env!("CARGO_BIN_EXE_swell");
@@ -56,6 +56,7 @@ impl Client {
         // Services run as separate users, who must be able to traverse the parent directories.
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         std::fs::create_dir(folder.path().join("logs")).unwrap();
+        teardown::register(folder.path());
 
         let ports = ReservedPorts::reserve();
         let first_port = ports.first;
@@ -216,6 +217,7 @@ impl Client {
                 !self.shared.has_failed.load(Ordering::Relaxed),
                 "another thread of the test has failed"
             );
+            teardown::fail_if_terminated(what);
             if condition(self) {
                 return;
             }
@@ -280,22 +282,7 @@ impl Client {
 
     /// The ids of the processes whose command line contains all of `words`.
     pub fn processes(&self, words: &[&str]) -> Vec<i32> {
-        let mut found = Vec::new();
-        for entry in std::fs::read_dir("/proc").unwrap().flatten() {
-            let Ok(pid) = entry.file_name().to_string_lossy().parse::<i32>() else { continue };
-            let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
-            let line = String::from_utf8_lossy(&line).replace('\0', " ");
-            // The first process of an instance has the command line of its shim.
-            let is_init =
-                || std::fs::read(entry.path().join("comm")).is_ok_and(|it| it == b"swell-init\n");
-            if words.iter().all(|word| line.contains(word))
-                && !is_init()
-                && pid != std::process::id() as i32
-            {
-                found.push(pid);
-            }
-        }
-        found
+        processes(words)
     }
 
     #[track_caller]
@@ -368,6 +355,26 @@ impl Client {
             }
         }
     }
+}
+
+/// The ids of the processes whose command line contains all of `words`.
+pub fn processes(words: &[&str]) -> Vec<i32> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir("/proc").unwrap().flatten() {
+        let Ok(pid) = entry.file_name().to_string_lossy().parse::<i32>() else { continue };
+        let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
+        let line = String::from_utf8_lossy(&line).replace('\0', " ");
+        // The first process of an instance has the command line of its shim.
+        let is_init =
+            || std::fs::read(entry.path().join("comm")).is_ok_and(|it| it == b"swell-init\n");
+        if words.iter().all(|word| line.contains(word))
+            && !is_init()
+            && pid != std::process::id() as i32
+        {
+            found.push(pid);
+        }
+    }
+    found
 }
 
 pub fn text(bytes: &[u8]) -> String {

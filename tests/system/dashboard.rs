@@ -3,7 +3,10 @@
 
 use std::{env, path::Path, process::Command};
 
-use crate::harness::{SWELL, require_root};
+use crate::{
+    harness::{SWELL, require_root},
+    teardown,
+};
 
 /// Fails unless Chromium and the npm packages are installed.
 fn require_browser(ui: &Path) {
@@ -17,6 +20,8 @@ fn run(name: &str) {
     let ui = Path::new(&env::var("CARGO_MANIFEST_DIR").unwrap()).join("ui");
     require_root();
     require_browser(&ui);
+    // Node gets the signal too, and needs time to remove its cluster.
+    teardown::catch_termination();
 
     let mut node = Command::new("node");
     node.arg("--test")

@@ -12,6 +12,7 @@ use std::{
 use nix::{sys::signal::Signal, unistd::Pid};
 
 pub use crate::client::{Client, SWELL, WAIT_MAX, text};
+use crate::teardown;
 
 /// Fails at once without root, instead of later with a timeout.
 pub fn require_root() {
@@ -247,12 +248,7 @@ impl Drop for Dev {
             }
         }
 
-        for pid in self.processes(&[&self.data().to_string_lossy()]) {
-            Self::kill(pid);
-        }
-        for disk in self.disks() {
-            Command::new("umount").arg("--lazy").arg(disk).output().ok();
-        }
+        teardown::remove_remains(&self.data());
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sends kill -9 to the runner, the shim and the server in each phase of a build. The build must
 //! finish exactly once, and its log must have each line exactly once.
 //!
-//! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -P full -E 'test(/^phase_kills/)'`
+//! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -P long -E 'test(/^phase_kills/)'`
 //! runs 50 builds, starting at seed N.
 
 use std::{fs, process::Command, time::Duration};

@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::{
     faults::instances_below,
-    harness::{Client, Dev, require_root, text},
+    harness::{Client, Dev, text},
     service_secrets::with_value,
 };
 
@@ -26,7 +26,7 @@ fn run(client: &Client, line: &str) -> String {
 fn create(client: &Client, pipeline: &str) {
     run(client, &format!("pipeline create {pipeline} --repo apps"));
     let commit = "1".repeat(40);
-    run(client, &format!("artifact push {pipeline} out --commit {commit} --file out/swell.toml"));
+    run(client, &format!("artifact push {pipeline} apps --commit {commit} --file apps/swell.toml"));
 }
 
 /// The `DATABASE_URL` in the environment of the process that runs `release`.
@@ -39,33 +39,29 @@ fn database_of(client: &Client, release: &str) -> String {
     environment.split('\0').find_map(|one| one.strip_prefix("DATABASE_URL=")).unwrap().to_owned()
 }
 
-#[test]
-fn two_pipelines_each_have_their_own_database_url() {
-    require_root();
-    let cluster = Dev::start(1);
-    let client: &Client = &cluster;
-    run(client, "env create production");
+pub fn two_pipelines_each_have_their_own_database_url(dev: &Dev) {
+    let client: &Client = dev;
     run(client, "repo create apps");
-    fs::create_dir(client.folder.path().join("out")).unwrap();
-    fs::write(client.folder.path().join("out/swell.toml"), FILE).unwrap();
-    for pipeline in ["shop", "blog", "wiki"] {
+    fs::create_dir(client.folder.path().join("apps")).unwrap();
+    fs::write(client.folder.path().join("apps/swell.toml"), FILE).unwrap();
+    for pipeline in ["store", "blog", "wiki"] {
         create(client, pipeline);
         let set = ["set", "database_url", "--pipeline", pipeline, "--env", "production"];
         with_value(client, &set, &format!("postgres://{pipeline}"));
     }
 
-    run(client, "deploy shop");
+    run(client, "deploy store");
     run(client, "deploy blog");
-    assert_eq!(database_of(client, "shop@1"), "postgres://shop");
+    assert_eq!(database_of(client, "store@1"), "postgres://store");
     assert_eq!(database_of(client, "blog@1"), "postgres://blog");
 
     // No command guesses whose secret is meant.
     for command in ["set", "rotate"] {
         let said = client.fails(&["secret", command, "database_url", "--keep-value"], 2);
-        assert!(said.contains("blog/database_url, shop/database_url"), "{said}");
+        assert!(said.contains("blog/database_url, store/database_url"), "{said}");
     }
-    with_value(client, &["rotate", "shop/database_url", "--env", "production"], "postgres://new");
-    assert_eq!(database_of(client, "shop@2"), "postgres://new");
+    with_value(client, &["rotate", "store/database_url", "--env", "production"], "postgres://new");
+    assert_eq!(database_of(client, "store@2"), "postgres://new");
     assert_eq!(database_of(client, "blog@1"), "postgres://blog");
 
     run(client, "pipeline rename wiki docs --yes");

@@ -18,10 +18,15 @@ pub fn cluster(agents: u16) -> (Dev, Repo) {
 pub fn cluster_under(agents: u16, conditions: Conditions) -> (Dev, Repo) {
     let dev = Dev::start_under(agents, conditions);
     dev.ok(&["env", "create", "production"]);
-    dev.ok(&["repo", "create", "hello"]);
-    dev.ok(&["pipeline", "create", "hello", "--repo", "hello"]);
-    let repo = Repo::of(dev.folder.path(), "hello-work", &example("hello"));
+    let repo = sample_pipeline(&dev, "hello");
     (dev, repo)
+}
+
+/// Creates the pipeline `name` and its repository, and returns a copy of the sample to push to it.
+pub fn sample_pipeline(dev: &Dev, name: &str) -> Repo {
+    dev.ok(&["repo", "create", name]);
+    dev.ok(&["pipeline", "create", name, "--repo", name]);
+    Repo::of(dev.folder.path(), &format!("{name}-work"), &example("hello"))
 }
 
 /// Edits the sample's pipeline file so that a rollout takes only seconds.
@@ -140,14 +145,12 @@ fn fetched_bytes(dev: &Dev) -> u64 {
         .unwrap()
 }
 
-#[test]
-fn the_same_commit_built_twice_gives_the_same_digest() {
-    require_root();
-    let (dev, repo) = cluster(1);
-    repo.push(&dev, "hello");
-    let first = dev.ended_build(&dev.newest_build("hello", 0));
-    let output = dev.ok(&["--json", "build", "hello", "--ref", "main", "--again"]);
-    let second = dev.ended_build(&dev.newest_build("hello", 1));
+pub fn the_same_commit_built_twice_gives_the_same_digest(dev: &Dev) {
+    let repo = sample_pipeline(dev, "twice");
+    repo.push(dev, "twice");
+    let first = dev.ended_build(&dev.newest_build("twice", 0));
+    let output = dev.ok(&["--json", "build", "twice", "--ref", "main", "--again"]);
+    let second = dev.ended_build(&dev.newest_build("twice", 1));
     assert_eq!(second["state"], "ready-to-deploy", "{output}\n{second:#}");
     assert!(first["artifact"].as_str().unwrap().starts_with("sha256:"));
     assert_eq!(first["artifact"], second["artifact"]);

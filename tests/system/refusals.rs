@@ -3,7 +3,7 @@
 
 use crate::{
     harness::{Conditions, Dev, Repo, example, require_root, text},
-    push::cluster,
+    push::sample_pipeline,
     runners::{gate, wait_for_gate},
 };
 
@@ -36,21 +36,16 @@ fn a_pipeline_file_is_refused_at_the_line_that_is_wrong() {
     }
 }
 
-#[test]
-fn a_pushed_file_that_is_wrong_fails_its_build_with_the_same_words() {
-    require_root();
-    let (dev, repo) = cluster(1);
+pub fn a_pushed_file_that_is_wrong_fails_its_build_with_the_same_words(dev: &Dev) {
+    let repo = sample_pipeline(dev, "typo");
     repo.write("swell.toml", "[build]\nrun = \"make\"\nmemoy = \"1GiB\"\n").commit("a typo");
-    repo.push(&dev, "hello");
-    let build = dev.ended_build(&dev.newest_build("hello", 0));
+    repo.push(dev, "typo");
+    let build = dev.ended_build(&dev.newest_build("typo", 0));
     assert_eq!(build["state"], "build-failed", "{build:#}");
     assert!(build.to_string().contains("memory"), "the right key is suggested: {build:#}");
 }
 
-#[test]
-fn what_does_not_exist_is_said_to_be_so() {
-    require_root();
-    let (dev, _) = cluster(1);
+pub fn what_does_not_exist_is_said_to_be_so(dev: &Dev) {
     let missing = format!("https://{}/no-such-repository", crate::harness::free_port());
     dev.ok(&["pipeline", "create", "elsewhere", "--url", &missing]);
 
@@ -67,24 +62,22 @@ fn what_does_not_exist_is_said_to_be_so() {
     assert!(dev.fails(&["stauts"], 2).contains("status"), "a typo is corrected");
 }
 
-#[test]
-fn a_ref_that_is_deleted_while_it_builds_does_not_stop_the_build() {
-    require_root();
-    let (dev, repo) = cluster(1);
-    repo.push(&dev, "hello");
-    dev.ended_rollout("hello", 0);
+pub fn a_ref_that_is_deleted_while_it_builds_does_not_stop_the_build(dev: &Dev) {
+    let repo = sample_pipeline(dev, "branches");
+    repo.push(dev, "branches");
+    dev.ended_rollout("branches", 0);
     repo.git(&["checkout", "--quiet", "-b", "short-lived"]);
 
     let file = format!(
         "[build]\nrun = '{} || make'\n[package]\nrun = 'make install prefix=$OUT'\n",
-        gate(&dev)
+        gate(dev)
     );
     repo.write("swell.toml", &file).commit("on a branch");
 
-    let url = format!("http://ada:{}@{}/git/hello", dev.token("developer"), dev.api);
+    let url = format!("http://ada:{}@{}/git/branches", dev.token("developer"), dev.api);
     repo.git(&["push", &url, "short-lived"]);
-    let build = dev.newest_build("hello", 1);
-    let waiting = wait_for_gate(&dev);
+    let build = dev.newest_build("branches", 1);
+    let waiting = wait_for_gate(dev);
     repo.git(&["push", &url, "--delete", "short-lived"]);
     Dev::kill(waiting);
     let build = dev.ended_build(&build);

@@ -12,16 +12,15 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use swell_sandbox::runtime;
 
 use crate::{
-    harness::{Client, Dev, SWELL, copy, free_port, mount, signal, text},
+    harness::{Client, SWELL, copy, free_port, mount, signal, text},
     links::Links,
+    teardown,
 };
 
 /// The number of ports for each agent. A block of the same size, before the first agent's, is for
@@ -72,6 +71,13 @@ impl Setup {
     /// root.
     pub fn fleet() -> Self {
         Self { runners: 1, agents: 3, gateway: true, ..Self::default() }
+    }
+
+    /// Makes the grace periods of conditions, targets and gateways a third as long. A target is then
+    /// lost after 20 seconds, which still outlasts a restart on a busy machine.
+    pub fn with_short_graces(mut self) -> Self {
+        self.env.push(("SWELL_POLICY_SPEED", "3".to_owned()));
+        self
     }
 }
 
@@ -355,7 +361,7 @@ impl Servers {
     /// Kills a runner or an agent together with its containers.
     pub fn kill_machine(&self, name: &str) {
         self.kill(name);
-        end_containers(&self.data(name));
+        teardown::end_containers(&self.data(name));
     }
 
     /// Sends SIGTERM and waits for the end.
@@ -630,41 +636,10 @@ impl Drop for Servers {
         for name in &names {
             self.kill(name.as_str());
         }
-        let data = self.client.data();
-        end_containers(&data);
-        self.client.processes(&[&data.to_string_lossy()]).into_iter().for_each(Dev::kill);
-
-        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
-        for point in mounts
-            .lines()
-            .rev()
-            .filter_map(|line| line.split(' ').nth(4))
-            .filter(|point| Path::new(point).starts_with(&data))
-        {
-            nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH).ok();
-        }
+        teardown::remove_remains(&self.client.data());
     }
 }
 
 fn number_of(process: &str) -> Option<u64> {
     process.strip_prefix("server-")?.parse().ok()
-}
-
-/// Ends the builds and instances below `folder`, and removes their control groups.
-fn end_containers(folder: &Path) {
-    let files = walkdir::WalkDir::new(folder).max_depth(8).into_iter().flatten();
-    let ends = files.filter(|file| file.file_name() == "spec.json").map(|spec| async move {
-        let shim = spec.path().parent().unwrap();
-        if let Ok(Some(handle)) = runtime::adopt(shim).await {
-            handle.stop().ok();
-            tokio::time::timeout(Duration::from_secs(30), handle.wait()).await.ok();
-        }
-        runtime::clear(shim).await.ok();
-    });
-
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap()
-        .block_on(futures::future::join_all(ends));
 }

@@ -256,11 +256,8 @@ fn service_runs_the_entry_point_of_its_image_and_sees_no_program_of_the_target()
     assert_eq!(ask(dev.gateway, HOST, "/usr/bin/git").unwrap().0, 404);
 }
 
-#[test]
-fn flag_changes_at_the_endpoint_of_a_service_without_a_rollout() {
-    require_root();
-    let dev = Dev::start(1);
-    let shop = Shop::create(&dev);
+pub fn flag_changes_at_the_endpoint_of_a_service_without_a_rollout(dev: &Dev) {
+    let shop = Shop::create(dev);
     shop.assert_deployed(
         &shop.deploy(&format!("[service.web]\ncommand = ['python3', 'app.py']\n{QUICK}")),
     );
@@ -278,5 +275,5 @@ fn flag_changes_at_the_endpoint_of_a_service_without_a_rollout() {
         dev.ok(&["flag", "set", "shop", "checkout", switch]);
         dev.wait_until(&format!("the flag is {value}"), |_| evaluate()["value"] == value);
     }
-    assert_eq!(dev.get("/v1/rollouts")["items"].as_array().unwrap().len(), 1);
+    assert_eq!(dev.get("/v1/rollouts?pipeline=shop")["items"].as_array().unwrap().len(), 1);
 }

@@ -102,7 +102,7 @@ pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
     }
 
     let line =
-        format!("nextest run {SELECTION} --profile full --test system --no-capture --no-fail-fast");
+        format!("nextest run {SELECTION} --profile long --test system --no-capture --no-fail-fast");
     let mut command = steps::cargo_without_ccache(&line)?;
     command.args(["-E", &tests.join(" | ")]).env("FAULTS_LEDGER", &ledger);
 

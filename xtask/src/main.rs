@@ -12,6 +12,7 @@ mod fuzz_api;
 mod install;
 mod judge;
 mod mutants;
+mod parts;
 mod product;
 mod setup;
 mod simulate;
@@ -19,6 +20,7 @@ mod skips;
 mod steps;
 mod table;
 mod test;
+mod times;
 mod tools;
 mod torture;
 mod ui;
@@ -40,7 +42,8 @@ Try and install:
 Test:
   setup [--full]              Install the tools that building and testing need
   test                        Run what CI runs: setup, lints and the quick tests
-  test --full                 Also run the slow tests, and test the package in a virtual machine
+  test --full [PART]          Run every test, or one part: quick, faults, cluster, builds, rollouts,
+                              services, upgrade, vm, simulation or rest
   advisories                  Check the dependencies for known vulnerabilities (needs the internet)
   vm [--binary FILE] [--short]
                               Test the Debian package in a virtual machine; --short skips reboot and upgrade
@@ -83,8 +86,9 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
     match arguments {
         ["setup"] => test::set_up(test::Tier::Quick),
         ["setup", "--full"] => test::set_up(test::Tier::Full),
-        ["test"] => test::run(test::Tier::Quick),
-        ["test", "--full"] => test::run(test::Tier::Full),
+        ["test"] => test::run(&parts::PARTS[..1]),
+        ["test", "--full"] => test::run(parts::PARTS),
+        ["test", "--full", part] => test::run(std::slice::from_ref(parts::named(part)?)),
         ["advisories"] => test::advisories(),
         ["demo", options @ ..] => demo::run(&demo::Options::parse(options)?),
         ["install"] => install::run(None),

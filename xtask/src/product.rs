@@ -1,9 +1,9 @@
 //! Builds the unoptimized program, for tests or for users.
 //!
 //! Cargo unifies features over the packages that one command selects. A different selection
-//! therefore rebuilds dependencies, including RocksDB, whose C++ alone takes longer than all the
-//! Rust. So both builds select all packages. They differ only in the feature `planted-bugs`, which
-//! changes no third-party crate.
+//! therefore rebuilds dependencies, including RocksDB, which is a sixth of a first build. So both
+//! builds select all packages. They differ only in the feature `planted-bugs`, which changes no
+//! third-party crate.
 
 use std::{
     path::{Path, PathBuf},
@@ -28,12 +28,18 @@ pub const PLANTED_BUGS_MARKER: &str = "planted-bug::";
 /// Builds the `swell` that tests run, and returns its path.
 pub fn build_for_tests() -> Result<PathBuf> {
     let program = build(SELECTION)?;
+    expect_planted_bugs()?;
+    Ok(program)
+}
+
+/// Fails unless the program that was built last can be recognized as one for tests.
+pub fn expect_planted_bugs() -> Result<()> {
     ensure!(
-        has_planted_bugs(&program)?,
+        has_planted_bugs(&program()?)?,
         "the program for tests does not contain `{PLANTED_BUGS_MARKER}`, so `cargo xtask dist` would not refuse it. \
          Compare xtask/src/product.rs with src/storage/src/planted_bug.rs"
     );
-    Ok(program)
+    Ok(())
 }
 
 /// Builds the `swell` of the demo and of `cargo xtask install`, and returns its path.
@@ -42,9 +48,10 @@ pub fn build_for_users() -> Result<PathBuf> {
 }
 
 fn build(selection: &str) -> Result<PathBuf> {
-    // With a test among the targets, dependencies get the features that the dev-dependencies ask
-    // for, so the tests do not compile them again.
-    steps::run(&mut steps::cargo(&format!("build {selection} --bin swell --test docs"))?)?;
+    // With an example among the targets, dependencies get the features that the dev-dependencies of
+    // all packages ask for, so the tests do not compile them again. This example is small, and needs
+    // no crate that the program does not.
+    steps::run(&mut steps::cargo(&format!("build {selection} --bin swell --example judge"))?)?;
     program()
 }
 

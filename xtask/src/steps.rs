@@ -178,22 +178,6 @@ fn show(command: &Command) -> String {
     [&[program], &words[1..]].concat().join(" ")
 }
 
-/// Runs both functions concurrently, each to its end. If any fails, the error includes every
-/// failure.
-pub fn side_by_side(
-    first: impl FnOnce() -> Result<()>,
-    second: impl FnOnce() -> Result<()> + Send,
-) -> Result<()> {
-    let results = std::thread::scope(|scope| {
-        let second = scope.spawn(second);
-        (first(), second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    });
-    match results {
-        (Err(first), Err(second)) => bail!("{first:#}; and {second:#}"),
-        (first, second) => first.and(second),
-    }
-}
-
 /// A sequence of steps. Each is announced, timed, and listed in a final summary.
 #[derive(Default)]
 pub struct Steps {

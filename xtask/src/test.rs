@@ -1,17 +1,21 @@
-//! Runs the lints and tests, cheapest first, in one of two tiers.
+//! Runs the lints and tests, cheapest first: the quick tier, or parts of the full tier.
 
-use std::{env, fs, path, process::Command};
+use std::{env, ffi::OsString, fs, path, process::Command};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    buildah,
+    Usage, buildah,
+    parts::{PARTS, Part, Work},
     product::{self, RocksDbBuilds, SELECTION},
-    setup,
+    setup, simulate,
     skips::{self, Skipped},
     steps::{self, Steps},
-    tools, ui, upgrade, vm,
+    times, tools, ui, upgrade, vm,
 };
+
+/// Runs exactly the tests that a filter selects, in which `default()` is the quick tier.
+const NEXTEST_RUN: &str = "nextest run --profile default --ignore-default-filter";
 
 /// The variable that names the directory of recorded data, which is not part of the repository.
 const TESTDATA: &str = "GROUNDSWELL_TESTDATA";
@@ -35,91 +39,129 @@ pub fn set_up(tier: Tier) -> Result<()> {
     tools::install(tools::OF_TESTS)
 }
 
-/// Runs all steps and stops at the first that fails.
-pub fn run(tier: Tier) -> Result<()> {
+/// Runs `parts` in order. A part stops at its first step that fails, and the next part still runs.
+pub fn run(parts: &[Part]) -> Result<()> {
     println!("target directory: {}", steps::target_dir()?.display());
-    let mut steps = Steps::default();
+    let mut outcomes = Vec::new();
+    let mut failed = Vec::new();
+    for part in parts {
+        println!("\n==== part {}", part.name);
+        let mut steps = Steps::default();
+        let outcome = match run_part(part, &mut steps) {
+            Ok(()) => "passed",
+            Err(error) if error.is::<Usage>() => return Err(error),
+            Err(error) => {
+                failed.push(format!("part `{}`: {error:#}", part.name));
+                "FAILED"
+            }
+        };
+        outcomes.push(format!("{} {outcome}: {}", part.name, steps.summary()));
+    }
+
+    println!("\n{}", outcomes.join("\n"));
+    print_what_was_left_out(parts);
+    ensure!(failed.is_empty(), "{}", failed.join("\n"));
+    Ok(())
+}
+
+fn run_part(part: &Part, steps: &mut Steps) -> Result<()> {
+    let tier = if part.work == Work::Quick { Tier::Quick } else { Tier::Full };
     let rocksdb = RocksDbBuilds::watch();
-    steps.step("set-up", || set_up(tier))?;
+    if part.work != Work::Simulation {
+        steps.step("set-up", || set_up(tier))?;
+    }
+
+    match part.work {
+        Work::Quick => {
+            lint(steps)?;
+            steps.step("build", || build_tests(part, &rocksdb))?;
+            if let Some(folder) = recorded_data() {
+                steps.step("tests with recorded data", || test_with_recorded_data(folder))?;
+            }
+            // The tests run last, so that the test runner's summary is near the end of the output.
+            steps.step("tests", || run_tests(part, &mut nextest(part)?))
+        }
+        Work::System(_) => {
+            steps.step("build", || build_tests(part, &rocksdb))?;
+            steps.step("tests", || run_tests(part, &mut nextest(part)?))
+        }
+        Work::Upgrade => {
+            steps.step("previous version", || upgrade::first_program().map(drop))?;
+            steps.step("build", || build_tests(part, &rocksdb))?;
+            let previous = upgrade::first_program()?;
+            steps.step("tests", || run_tests(part, nextest(part)?.env(upgrade::VARIABLE, previous)))
+        }
+        Work::VirtualMachine => {
+            steps.step("build", || product::build_for_tests().map(drop))?;
+            steps.step("the package in a virtual machine", vm::run_as_test)
+        }
+        Work::Simulation => {
+            steps.step("histories", || simulate::run(&simulate::Options::parse(&[])?))
+        }
+        Work::Rest => {
+            steps.step("build", || build_tests(part, &rocksdb))?;
+            // This runs rustdoc on every crate, and our doc comments rarely have an example in Rust.
+            steps.step("examples in documentation", || {
+                steps::run(&mut steps::cargo_without_ccache(&format!("test {SELECTION} --doc"))?)
+            })?;
+            steps.step("tests", || run_tests(part, &mut nextest(part)?))
+        }
+    }
+}
+
+fn lint(steps: &mut Steps) -> Result<()> {
     steps.step("format", || cargo("fmt --all --check"))?;
     steps.step("spelling", || steps::run(&mut tools::TYPOS.command()?))?;
     steps.step("dependencies", deny)?;
     steps.step("types and format of the dashboard", ui::check)?;
-    steps.step("clippy", || cargo(&format!("clippy {SELECTION} --all-targets -- -D warnings")))?;
-    if tier == Tier::Full {
-        steps.step("version 0.1.0", || upgrade::first_program().map(drop))?;
-    }
-
-    steps.step("build", || product::build_for_tests().map(drop))?;
-    match tier {
-        Tier::Quick => steps.step("test programs", || build_tests(&rocksdb))?,
-        // The emulator uses one core, and the compilers use the rest.
-        Tier::Full => steps.step("test programs, and the package in a virtual machine", || {
-            steps::side_by_side(
-                || build_tests(&rocksdb),
-                || vm::run_as_test().context("the package in a virtual machine"),
-            )
-        })?,
-    }
-
-    // This runs rustdoc on every crate, and our doc comments rarely have an example in Rust.
-    if tier == Tier::Full {
-        steps
-            .step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
-    }
-
-    let data = env::var_os(TESTDATA).filter(|folder| !folder.is_empty());
-    if let Some(folder) = &data {
-        steps.step("tests with recorded data", || {
-            let mut tests = nextest(tier, "test(::corpus_)")?;
-            steps::run(tests.args(["--run-ignored", "only"]).env(TESTDATA, path::absolute(folder)?))
-        })?;
-    }
-
-    // The tests run last, so that the test runner's summary is near the end of the output.
-    let skipped = skips::of_this_machine();
-    steps.step("tests", || {
-        let left_out = skipped.as_ref().map_or("none()", |skipped| skipped.filter);
-        let mut tests = nextest(tier, &format!("not ({left_out})"))?;
-        if tier == Tier::Full {
-            tests.env(upgrade::VARIABLE, upgrade::first_program()?);
-        }
-        steps::run(&mut tests)
-    })?;
-
-    println!("\nall passed: {}", steps.summary());
-    if data.is_none() {
-        println!("The tests with recorded data were skipped, because {TESTDATA} is not set.");
-    }
-    if let Some(Skipped { need, .. }) = skipped {
-        println!("The tests that need {need} were skipped.");
-    }
-    if tier == Tier::Quick {
-        println!(
-            "The slow tests and the virtual machine were left out. `cargo xtask test --full` runs them too."
-        );
-    }
-    Ok(())
+    steps.step("clippy", || cargo(&format!("clippy {SELECTION} --all-targets -- -D warnings")))
 }
 
-/// A command that runs the tests of `tier` that match `filter`.
-fn nextest(tier: Tier, filter: &str) -> Result<Command> {
-    let profile = if tier == Tier::Full { "full" } else { "default" };
-    let line = format!("nextest run {SELECTION} --profile {profile} --no-fail-fast");
-    let mut command = steps::cargo_without_ccache(&line)?;
-    command.args(["-E", filter]);
-    Ok(command)
-}
-
-/// Builds the tests in a separate step, so that ccache serves this compilation but not the
-/// compilers that the tests start.
-fn build_tests(rocksdb: &RocksDbBuilds) -> Result<()> {
-    cargo(&format!("nextest run {SELECTION} --no-run"))?;
+/// Builds the program and the tests in a separate step, so that ccache serves this compilation but
+/// not the compilers that the tests start. With one command for both, the crates' tests compile
+/// while the last crates of the program would leave cores idle.
+fn build_tests(part: &Part, rocksdb: &RocksDbBuilds) -> Result<()> {
+    cargo(&format!("nextest run {SELECTION} {} --no-run", part.targets()))?;
+    product::expect_planted_bugs()?;
     rocksdb.expect_at_most_one()
 }
 
-fn run_tests(line: &str) -> Result<()> {
-    steps::run(&mut steps::cargo_without_ccache(line)?)
+/// A command that runs the tests of `part` that this machine can run.
+fn nextest(part: &Part) -> Result<Command> {
+    let left_out = skips::of_this_machine().map_or("none()", |skipped| skipped.filter);
+    let line = format!("{NEXTEST_RUN} {SELECTION} {} --no-fail-fast", part.targets());
+    let mut command = steps::cargo_without_ccache(&line)?;
+    command.args(["-E", &format!("({}) - ({left_out})", part.filter())]);
+    Ok(command)
+}
+
+/// Runs the tests, and reports their times whether or not they pass.
+fn run_tests(part: &Part, nextest: &mut Command) -> Result<()> {
+    times::forget_last_run()?;
+    let tested = steps::run(nextest);
+    let reported = times::report(part.name);
+    tested.and(reported)
+}
+
+fn recorded_data() -> Option<OsString> {
+    env::var_os(TESTDATA).filter(|folder| !folder.is_empty())
+}
+
+fn test_with_recorded_data(folder: OsString) -> Result<()> {
+    let line = format!("{NEXTEST_RUN} {SELECTION} --run-ignored only -E test(::corpus_)");
+    steps::run(steps::cargo_without_ccache(&line)?.env(TESTDATA, path::absolute(folder)?))
+}
+
+fn print_what_was_left_out(parts: &[Part]) {
+    if recorded_data().is_none() && parts.iter().any(|part| part.work == Work::Quick) {
+        println!("The tests with recorded data were skipped, because {TESTDATA} is not set.");
+    }
+    if let Some(Skipped { need, .. }) = skips::of_this_machine() {
+        println!("The tests that need {need} were skipped.");
+    }
+    if parts.len() < PARTS.len() {
+        println!("The other parts were left out. `cargo xtask test --full` runs them all.");
+    }
 }
 
 fn cargo(line: &str) -> Result<()> {

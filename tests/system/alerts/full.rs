@@ -32,8 +32,8 @@ bake = "1s"
 "#;
 
 /// One server with a runner, a target and a gateway.
-fn small_cluster() -> OnCall {
-    OnCall::start(Setup { servers: 1, agents: 1, ..Setup::fleet() })
+fn small() -> Setup {
+    Setup { servers: 1, agents: 1, ..Setup::fleet() }
 }
 
 /// Creates the pipeline `hello`, and returns a copy of the sample to push to it.
@@ -68,7 +68,7 @@ fn deployment(client: &Client) -> Value {
 #[test]
 fn drained_service_is_down_and_its_refused_requests_count() {
     require_root();
-    let cluster = small_cluster();
+    let cluster = OnCall::start(small().with_short_graces());
     let client = cluster.client();
     cluster.servers.add_agent_with(2, &["--label=role=jobs"], None);
     client.wait_for_agents(2);
@@ -89,7 +89,7 @@ fn drained_service_is_down_and_its_refused_requests_count() {
 #[test]
 fn lost_gateways_are_reported_until_they_return_or_are_removed() {
     require_root();
-    let cluster = small_cluster();
+    let cluster = OnCall::start(small().with_short_graces());
     let client = cluster.client();
     cluster.servers.add_gateway_at("edge-2", free_port(), None);
     deploy(&client, "");
@@ -113,7 +113,7 @@ fn lost_gateways_are_reported_until_they_return_or_are_removed() {
 #[test]
 fn rollout_does_not_wait_for_a_gateway_that_is_removed_or_revoked_during_its_bake() {
     require_root();
-    let cluster = small_cluster();
+    let cluster = OnCall::start(small());
     let client = cluster.client();
     cluster.servers.add_gateway_at("removed", free_port(), None);
     cluster.servers.add_gateway_at("revoked", free_port(), None);
@@ -204,7 +204,8 @@ fn full_disk_of_a_target_is_reported_and_explains_a_failed_start() {
 #[test]
 fn repository_whose_objects_are_gone_is_reported_until_it_is_removed() {
     require_root();
-    let cluster = OnCall::start(Setup { servers: 1, runners: 1, ..Setup::default() });
+    let cluster =
+        OnCall::start(Setup { servers: 1, runners: 1, ..Setup::default() }.with_short_graces());
     let client = cluster.client();
     client.ok(&["repo", "create", "hello"]);
     Repo::of(client.folder.path(), "hello-work", &example("hello")).push(&client, "hello");
@@ -223,7 +224,7 @@ fn repository_whose_objects_are_gone_is_reported_until_it_is_removed() {
 #[test]
 fn deploys_and_restarts_notify_nobody() {
     require_root();
-    let cluster = small_cluster();
+    let cluster = OnCall::start(small());
     let client = cluster.client();
     let users = Traffic::start(client.gateway, HOST, 1);
     let repo = deploy(&client, "");
@@ -253,7 +254,7 @@ fn deploys_and_restarts_notify_nobody() {
 #[test]
 fn broken_bodies_fail_a_deployment_and_the_hint_promotes_their_fix() {
     require_root();
-    let cluster = small_cluster();
+    let cluster = OnCall::start(small());
     let client = cluster.client();
     let repo = pipeline(&client);
     repo.write("cut_off.py", include_str!("cut_off.py"));

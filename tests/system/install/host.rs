@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::{
     client::{SWELL, WAIT_MAX},
     network::Machine,
+    teardown,
 };
 
 /// Lists what an installation has written, and the processes of its units.
@@ -32,6 +33,7 @@ pub struct Host {
 impl Host {
     /// Boots a new machine. Must be called on the thread that called `network::enter`.
     pub fn boot(name: &str, number: u8) -> Self {
+        teardown::catch_termination();
         let network = Machine::new(number);
         let folder = tempfile::tempdir().unwrap();
         let group = format!("swell-test-{}-{name}", std::process::id());
@@ -138,6 +140,7 @@ impl Drop for Host {
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + WAIT_MAX;
     while !condition() {
+        teardown::fail_if_terminated(what);
         assert!(Instant::now() < deadline, "waited {WAIT_MAX:?} until {what}");
         thread::sleep(Duration::from_millis(200));
     }

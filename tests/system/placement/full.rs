@@ -190,7 +190,7 @@ fn restore(servers: &Servers) {
 #[test]
 fn postgres_and_redis_keep_their_rows_and_no_client_reaches_an_empty_one() {
     require_root();
-    let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
+    let servers = Servers::start(Setup { servers: 1, ..Setup::default() }.with_short_graces());
     let client = servers.at(1);
     let databases = Databases {
         store: Store::create(&client),

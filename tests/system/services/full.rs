@@ -76,7 +76,8 @@ fn frozen_program_behind_a_wrapper_is_replaced_although_its_probe_only_connects(
 #[test]
 fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_lost_one() {
     require_root();
-    let servers = Servers::start(Setup { servers: 1, gateway: true, ..Setup::default() });
+    let servers =
+        Servers::start(Setup { servers: 1, gateway: true, ..Setup::default() }.with_short_graces());
     for number in 1..=4 {
         servers.add_agent_with(
             number,
