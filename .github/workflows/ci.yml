@@ -39,7 +39,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The full tier builds version 0.1.0 from the history.
+          # The full tier builds version 0.2.0 from the history.
           fetch-depth: 0
           persist-credentials: false
       - name: Prepare

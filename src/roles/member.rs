@@ -18,9 +18,8 @@ use swell_raft::{
 };
 use swell_records::{
     identity::Applicant,
-    server::{FeatureLevels, ServerAction, ServerInfo, Servers},
+    server::{STATE_FORMAT, ServerAction, ServerInfo, Servers},
 };
-use swell_rules::server::feature_level::check_program;
 use swell_security::{JoinToken, MachineKey, ServerIdentity};
 use swell_system::crash;
 use swell_values::{ids::ServerName, principal::Principal};
@@ -74,7 +73,7 @@ impl MemberOptions {
             api_address: self.advertise.clone().unwrap_or_else(|| reached(self.listen)),
             peer_address: self.peer_advertise.clone().unwrap_or_else(|| reached(self.peer_listen)),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            feature_levels: feature_levels(),
+            format: STATE_FORMAT,
         }
     }
 }
@@ -141,9 +140,14 @@ impl Member {
             Err(swell_raft::Error::Unconverted) => {
                 convert(node_options.clone(), &authenticator, &listener)
                     .await
-                    .context("failed to convert the state of version 0.1.0")?;
+                    .context("failed to convert the state of version 0.2.0")?;
                 Node::start_with_peers(node_options, peers.clone()).await?
             }
+            Err(
+                error @ (swell_raft::Error::TooOld
+                | swell_raft::Error::TooNew
+                | swell_raft::Error::MachinesTooOld(_)),
+            ) => return Err(misconfigured(error.into())),
             started => started?,
         };
 
@@ -181,7 +185,6 @@ impl Member {
     }
 
     async fn prepare(&self) -> Result<()> {
-        self.check_feature_level()?;
         if self.is_sole_voter() {
             until_leading(&self.node).await?;
             self.authenticator.record(&self.node).await?;
@@ -199,20 +202,6 @@ impl Member {
             .filter(|(_, member)| member.is_voter)
             .map(|(id, _)| *id)
             .eq([self.id])
-    }
-
-    /// Fails if this program cannot run at the cluster's feature level.
-    pub fn check_feature_level(&self) -> Result<()> {
-        let servers = Servers::load(&self.node.view())?;
-        if servers.members.is_empty() {
-            return Ok(());
-        }
-        check_program(&self.info, servers.feature_level).map_err(|refusal| {
-            misconfigured(anyhow!(
-                "{refusal}; {}",
-                swell_api::remedy::hint_for(&refusal.clone().into())
-            ))
-        })
     }
 
     /// Updates this server's record in the state, if it is out of date.
@@ -235,7 +224,7 @@ impl Member {
     }
 }
 
-/// Takes part in the conversion of the state of version 0.1.0. The peer port serves nothing else
+/// Takes part in the conversion of the state of version 0.2.0. The peer port serves nothing else
 /// meanwhile.
 async fn convert(
     options: swell_raft::Options,
@@ -307,11 +296,4 @@ pub(super) async fn join_cluster(
     })?;
     crash::point("member::joined");
     ServerIdentity::load(data)?.with_context(|| format!("the identity in {folder} is gone"))
-}
-
-/// The feature levels that this program supports. Tests can raise the maximum to simulate a later
-/// version.
-fn feature_levels() -> FeatureLevels {
-    let further = u32::try_from(crash::setting("member::further_levels")).unwrap_or_default();
-    FeatureLevels { max: FeatureLevels::SUPPORTED.max + further, ..FeatureLevels::SUPPORTED }
 }

@@ -25,7 +25,7 @@ use swell_records::{
     restore::RestoreAction,
     server::{ServerAction, ServerInfo, Servers},
 };
-use swell_rules::{detachment::has_stale_reports, server::feature_level::check_program};
+use swell_rules::detachment::has_stale_reports;
 use swell_security::{SealKey, ServerIdentity};
 use swell_system::{
     clock::unix_ms,
@@ -187,7 +187,7 @@ fn restore_into(
         Destination { folder: OfflineFolder::open(data)?, content: open_content(data)? };
     let manifest = backup.read(Some(&destination))?;
     destination.compare(&manifest)?;
-    destination.folder.apply_log().context("failed to convert the state of version 0.1.0")?;
+    destination.folder.apply_log().context("failed to convert the state of the backup")?;
 
     let left_out = left_out_artifacts(&destination.folder.state().view())?;
     let abandon = left_out
@@ -220,10 +220,6 @@ fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
     let content = open_content(data)?;
     let seal_key = SealKey::load(data)?;
     // Check this before the first irreversible step.
-    if !swell_rules::upgrade::is_needed(&folder.state().view())? {
-        check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
-    }
-
     authority_in(&folder)?;
     Unfinished::Recovery.begin(data)?;
     folder.apply_log().context("failed to apply the rest of the log")?;

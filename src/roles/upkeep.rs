@@ -69,7 +69,6 @@ async fn greet(member: &Member) -> Result<Infallible> {
 
 async fn keep_record(member: &Member, data: &Path) -> Result<Infallible> {
     loop {
-        member.check_feature_level()?;
         full_disk::check(member, data, false).await?;
         if let Err(error) = member.announce().await {
             tracing::warn!(%error, "failed to record the addresses and version of this server, retrying");

@@ -203,14 +203,14 @@ async fn data_that_an_undeployed_pipeline_of_the_first_version_left_waits_for_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn upgraded_agent_keeps_the_instance_user_and_data_of_the_environment_that_ran() {
+async fn heir_of_the_first_version_keeps_its_instance_user_and_data_and_is_never_guessed() {
     require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let agent = target.data_dir.clone();
     let save = |name: &str, value| checksummed_file::save(&agent.join(name), b"SWELLAG1", &value);
 
-    // An heir uses the paths of version 0.1.0, which had neither of the files that are removed.
+    // An heir uses the paths of version 0.1.0, which 0.2.0 has not moved.
     save("heirs", json!({ "shop": "test" })).unwrap();
     let old = free_port();
     server.want(&target.name, &[database(&server, old, 0, &[])]);
@@ -219,8 +219,9 @@ async fn upgraded_agent_keeps_the_instance_user_and_data_of_the_environment_that
     let user = run(old, "touch /tmp/same; id -u | tee $DATA/state/rows");
     target.kill();
     fs::remove_file(agent.join("heirs")).unwrap();
-    fs::remove_file(agent.join("bound-data")).unwrap();
-    save("desired", json!({ "deployments": { "shop": { "environment": "test" } } })).unwrap();
+    let refusal = target.start_second();
+    assert!(refusal.contains("run the agent of version 0.2.0 once"), "{refusal}");
+    save("heirs", json!({ "shop": "test" })).unwrap();
 
     let new = free_port();
     let both = [database(&server, old, 0, &[]), in_staging(&database(&server, new, 0, &[]))];

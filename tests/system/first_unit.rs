@@ -32,13 +32,3 @@ pub fn enter() {
     filter.add_rule(ScmpAction::Errno(libc::ENOSYS), call("clone3")).unwrap();
     filter.load().unwrap();
 }
-
-/// Calls `start` on a restricted thread of its own.
-pub fn confine(start: impl FnOnce() + Send) {
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            enter();
-            start();
-        });
-    });
-}

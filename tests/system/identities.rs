@@ -205,7 +205,7 @@ fn wrong_certificates_are_refused_on_both_ports_told_why_and_recorded() {
     )
     .unwrap();
     let removed = server_identity(&servers, 2).peer_configs().1;
-    let call = || ask(removed.clone(), peer, Method::GET, "/2/unknown", |request| request);
+    let call = || ask(removed.clone(), peer, Method::GET, "/3/unknown", |request| request);
     assert_has(call(), "404");
     servers.at(1).ok(&["cluster", "remove", "2", "--force"]);
     servers.wait_until("server 2 is refused", |_| call().starts_with("403"));

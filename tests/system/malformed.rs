@@ -149,10 +149,10 @@ fn malformed_bytes_end_only_their_own_connection() {
         send(api, client(&agent, "http/1.1"), &mutated(random, UPGRADE), &[]);
         send(api, client(&agent, "http/1.1"), &[UPGRADE, &mutated(random, FRAME)].concat(), &[]);
         send(peer, client(&server, "swell-consensus"), &mutated(random, HTTP2), &[]);
-        send(peer, client(&server, "swell-mesh-2"), &mutated(random, MESSAGE), &[]);
+        send(peer, client(&server, "swell-mesh-3"), &mutated(random, MESSAGE), &[]);
 
         let method = random
-            .choice(["/2/raft/vote", "/2/raft/append", "/2/raft/forward", "/2/raft/snapshot"])
+            .choice(["/3/raft/vote", "/3/raft/append", "/3/raft/forward", "/3/raft/snapshot"])
             .unwrap();
         let answer = ask(server.clone(), peer, Method::POST, method, |request| {
             request.body(mutated(random, MESSAGE))
@@ -160,7 +160,7 @@ fn malformed_bytes_end_only_their_own_connection() {
 
         // On `/raft/append` the message only opens a replication stream. The malformed bytes then
         // count as its entries, so the status need not be 400.
-        assert!(answer.starts_with("400") || method == "/2/raft/append", "{method}: {answer}");
+        assert!(answer.starts_with("400") || method == "/3/raft/append", "{method}: {answer}");
         let joiner = MachineKey::in_memory().unwrap().client_config(token.authority).unwrap();
         let answer = ask(joiner, api, Method::POST, "/v1/join", |request| {
             request

@@ -1,11 +1,7 @@
-//! Tests that servers can join, lead, move, leave and be replaced, and be upgraded one by one under
+//! Tests that servers can join, lead, move, leave and be replaced, and restart one by one under
 //! load.
-//!
-//! `OTHER_SWELL=PROGRAM` names the other binary of the rolling upgrade, such as a build of the
-//! previous commit. By default both binaries are the one under test.
 
 use std::{
-    ffi::OsStr,
     process::Command,
     sync::{Mutex, mpsc},
 };
@@ -57,21 +53,11 @@ fn assert_ends_as_removed(servers: &Servers, server: u64) {
     assert_says(&servers.log(server), &["was removed from its cluster"]);
 }
 
-/// The command of `server` with another program, and without the arguments that begin with
-/// `dropped`.
-fn changed(
-    servers: &Servers,
-    server: u64,
-    program: impl AsRef<OsStr>,
-    dropped: Option<&str>,
-) -> Command {
+/// The command of `server` without the arguments that begin with `dropped`.
+fn changed(servers: &Servers, server: u64, dropped: &str) -> Command {
     let usual = servers.server_command(server);
-    let mut command = Command::new(program);
-    command.args(
-        usual.get_args().filter(|word| {
-            dropped.is_none_or(|dropped| !word.to_string_lossy().starts_with(dropped))
-        }),
-    );
+    let mut command = Command::new(SWELL);
+    command.args(usual.get_args().filter(|word| !word.to_string_lossy().starts_with(dropped)));
     command.envs(usual.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command
 }
@@ -118,7 +104,7 @@ fn cluster_grows_through_crashes_and_follows_a_server_that_moves() {
     );
 
     // The cluster needs the vote of server 2 to commit that server's new address.
-    let mut moved = changed(&servers, 2, SWELL, Some("--peer-"));
+    let mut moved = changed(&servers, 2, "--peer-");
     let address = servers.peer(8).to_string();
     moved.args(["--peer-listen", &address]);
     servers.spawn(2, moved);
@@ -254,37 +240,27 @@ fn write_until(servers: &Servers, in_use: &Mutex<u64>, done: &mpsc::Receiver<()>
 }
 
 #[test]
-fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
+fn rolling_restart_fails_no_request_and_no_write() {
     require_root();
-    let other = std::env::var_os("OTHER_SWELL").unwrap_or(SWELL.into());
     let servers = &Servers::start(Setup::fleet());
     let first = servers.at(1);
     let mut pusher = Pusher::new(&first, "shop");
     pusher.push(&first, 1, Version::Good);
     pusher.assert_right_ending(&first, &[first.gateway]);
     let users = Traffic::start(first.gateway, &host("shop"), 1);
-    let level =
-        (first.get("/v1/cluster/servers")["feature_level"].as_u64().unwrap() + 1).to_string();
     let in_use = &Mutex::new(1);
     let written = std::thread::scope(|scope| {
         let (writing, done) = mpsc::channel();
         let writer = scope.spawn(move || write_until(servers, in_use, &done));
-        for (program, further_levels) in [(other, 0), (SWELL.into(), 1)] {
-            pusher.push(&first, 2 + further_levels as u64, Version::Good);
-            for server in 1..=3_u64 {
-                assert_says(
-                    &first.fails(&["cluster", "raise-feature-level", &level], 7),
-                    &["supports feature level"],
-                );
-                *in_use.lock().unwrap() = server % 3 + 1;
-                assert!(servers.stop(server).success());
-                servers.inject(server, "member::further_levels", further_levels);
-                servers.spawn(server, changed(servers, server, &program, None));
-                servers.wait_ready(server);
-                wait_for_voters(servers, server, &[1, 2, 3]);
-            }
-            pusher.assert_right_ending(&first, &[first.gateway]);
+        pusher.push(&first, 2, Version::Good);
+        for server in 1..=3_u64 {
+            *in_use.lock().unwrap() = server % 3 + 1;
+            assert!(servers.stop(server).success());
+            servers.restart(server);
+            servers.wait_ready(server);
+            wait_for_voters(servers, server, &[1, 2, 3]);
         }
+        pusher.assert_right_ending(&first, &[first.gateway]);
         drop(writing);
         writer.join().unwrap()
     });
@@ -292,58 +268,29 @@ fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
     pusher.assert_nothing_repeated(&first);
     assert!((1..=3_u64).any(|server| servers.log(server).contains("handed leadership over")));
 
-    first.wait_until("raising is advised", |first| {
-        first.get("/v1/cluster/servers").to_string().contains("raise-feature-level")
-    });
-    first.ok(&["cluster", "raise-feature-level", &level]);
     servers.assert_converged();
-    assert!(
-        written > 0
-            && (0..written)
-                .all(|number| first.try_get(&format!("/v1/repositories/load-{number}")).is_some())
-    );
-    let token = servers.join_token(&["--role", "server"]);
-    assert_refuses(servers.server_command(4).args(["--join", &token]), &["supports feature level"]);
-    servers.stop(3);
-    servers.inject(3, "member::further_levels", 0);
-    assert_refuses(&mut servers.server_command(3), &["supports feature level", "run a version"]);
+    assert!(written > 0);
+    for number in 0..written {
+        first.get(&format!("/v1/repositories/load-{number}"));
+    }
 }
 
 #[test]
-fn rolling_upgrade_to_the_next_protocol_version_keeps_the_fleet_working() {
+fn machines_two_protocol_versions_behind_are_refused_and_keep_serving() {
     require_root();
-    let servers = &Servers::start(Setup::fleet());
+    let servers = &Servers::start(Setup { servers: 1, ..Setup::fleet() });
     let first = servers.at(1);
     let mut pusher = Pusher::new(&first, "shop");
     pusher.push(&first, 1, Version::Good);
     pusher.assert_right_ending(&first, &[first.gateway]);
     let users = Traffic::start(first.gateway, &host("shop"), 2);
-    let upgrade = |further_versions| {
-        for server in 1..=3_u64 {
-            assert!(servers.stop(server).success());
-            servers.inject(server, "session::further_versions", further_versions);
-            servers.restart(server);
-            servers.wait_ready(server);
-            wait_for_voters(servers, server, &[1, 2, 3]);
-        }
-    };
 
-    // One release rolls out during the upgrade. The next releases need the older runner, agents and
-    // gateway to work with newer servers.
-    pusher.push(&first, 2, Version::Good);
-    upgrade(1);
-    pusher.assert_right_ending(&first, &[first.gateway]);
-    for (seed, version) in [(3, Version::Good), (4, Version::Crashing)] {
-        pusher.push(&first, seed, version);
-        pusher.assert_right_ending(&first, &[first.gateway]);
-    }
+    assert!(servers.stop(1).success());
+    servers.inject(1, "session::further_versions", 2);
+    servers.restart(1);
+
     let machines = ["runner-1", "web-1", "web-2", "web-3", "gateway"];
     let is_refused = |machine: &&str| servers.log(*machine).contains("of the session protocol");
-    assert!(!machines.iter().any(is_refused));
-
-    // Machines that are two versions behind are refused and say why, but their users notice
-    // nothing.
-    upgrade(2);
     servers.wait_until("every machine is refused", |_| machines.iter().all(is_refused));
     let so_far = users.so_far().requests();
     servers.wait_until("users are still served", |_| users.so_far().requests() > so_far + 100);

@@ -53,7 +53,7 @@ Test:
                               Kill processes during rollouts, and check that no request of a user fails
   torture [--seed 1] [--minutes 20]
                               Deploy on three servers during crashes, partitions, slow disks and wrong clocks
-  upgrade                     Build version 0.1.0 once, and upgrade running clusters of it to this checkout
+  upgrade                     Build version 0.2.0 once, and upgrade running clusters of it to this checkout
   fuzz-api [--cases 10000]    Send generated requests to the API, and check the responses (uses schemathesis)
   mutants [ARGS]              List code changes that no test notices; ARGS go to cargo-mutants,
                               for example --in-diff FILE or --shard 0/8

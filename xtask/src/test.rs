@@ -86,9 +86,9 @@ fn run_part(part: &Part, steps: &mut Steps) -> Result<()> {
             steps.step("tests", || run_tests(part, &mut nextest(part)?))
         }
         Work::Upgrade => {
-            steps.step("previous version", || upgrade::first_program().map(drop))?;
+            steps.step("previous version", || upgrade::previous_program().map(drop))?;
             steps.step("build", || build_tests(part, &rocksdb))?;
-            let previous = upgrade::first_program()?;
+            let previous = upgrade::previous_program()?;
             steps.step("tests", || run_tests(part, nextest(part)?.env(upgrade::VARIABLE, previous)))
         }
         Work::VirtualMachine => {

@@ -1,4 +1,4 @@
-//! `cargo xtask upgrade`: upgrades running clusters of version 0.1.0 to this checkout. This file
+//! `cargo xtask upgrade`: upgrades running clusters of version 0.2.0 to this checkout. This file
 //! only provides the old program. The tests in `tests/system/upgrade` do the rest.
 
 use std::{
@@ -14,29 +14,29 @@ use crate::{
     steps,
 };
 
-/// The commit of version 0.1.0.
-const COMMIT: &str = "2b93309a1be76307c88af3f628f9c67b57937b1a";
+/// The commit of version 0.2.0.
+const COMMIT: &str = "8ad44888ee699e9d3717f287d50ee739e1f88564";
 
 /// The variable from which the tests take the old program.
-pub const VARIABLE: &str = "FIRST_SWELL";
+pub const VARIABLE: &str = "PREVIOUS_SWELL";
 
 /// Runs the tests of the upgrade.
 pub fn run() -> Result<()> {
-    let program = first_program()?;
+    let program = previous_program()?;
     product::build_for_tests()?;
 
     let line = format!("nextest run {SELECTION} --test system --profile full upgrade::full::");
     steps::run(steps::cargo_without_ccache(&line)?.env(VARIABLE, program))
 }
 
-/// The program of version 0.1.0, which is built once for each user. That build replaces
+/// The program of version 0.2.0, which is built once for each user. That build replaces
 /// [`product::program`], so build the current program afterward.
-pub fn first_program() -> Result<PathBuf> {
-    let folder = steps::tools_dir()?.join("swell-0.1.0");
+pub fn previous_program() -> Result<PathBuf> {
+    let folder = steps::tools_dir()?.join("swell-0.2.0");
     let _lock = steps::lock(&folder)?;
     let kept = folder.join("swell");
     if kept.exists() {
-        println!("   version 0.1.0 is in {}", kept.display());
+        println!("   version 0.2.0 is in {}", kept.display());
         return Ok(kept);
     }
 
@@ -61,7 +61,7 @@ fn check_out(source: &Path) -> Result<()> {
     let git = |line: &str| steps::command_in(&steps::root(), &format!("git {line}"));
     if steps::output(git("cat-file -e").arg(COMMIT)).is_err() {
         let advice = "in a shallow clone, run `git fetch --unshallow`";
-        return Err(Usage(format!("this checkout lacks commit {COMMIT} (0.1.0); {advice}")).into());
+        return Err(Usage(format!("this checkout lacks commit {COMMIT} (0.2.0); {advice}")).into());
     }
 
     steps::empty_folder(source)?;
@@ -72,7 +72,8 @@ fn check_out(source: &Path) -> Result<()> {
 /// Gives the old crates a version of their own. Cargo does not tell two checkouts apart by their
 /// paths, so it would otherwise take the compiled crates of one for those of the other.
 fn mark_version(manifest: &Path) -> Result<()> {
-    let mark = |text: String| text.replacen("version = \"0.1.0\"", "version = \"0.1.0+first\"", 1);
+    let mark =
+        |text: String| text.replacen("version = \"0.2.0\"", "version = \"0.2.0+previous\"", 1);
     fs::read_to_string(manifest)
         .and_then(|text| fs::write(manifest, mark(text)))
         .with_context(|| format!("failed to edit {}", manifest.display()))

@@ -46,9 +46,6 @@ pub fn targets(sample: &TargetSample) -> String {
 pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
     match reason {
         WaitReason::Blocked(blocked) => block(blocked),
-        WaitReason::Upgrade => {
-            "the upgrade of machines that run version 0.1.0; `swell status` lists them".to_owned()
-        }
         WaitReason::NextStep => NEXT_STEP.to_owned(),
         WaitReason::Rollback(rollback) => format!("rollback {rollback} to take its place"),
         WaitReason::Paused { by, reason: PauseReason::Requested(text) } => {

@@ -125,7 +125,6 @@ pub fn documented() -> Vec<Documented> {
         of(SITE, routes!(members::list)),
         of(ADMIN, routes!(members::remove)),
         of(ADMIN, routes!(members::transfer)),
-        of(ADMIN, routes!(members::raise_feature_level)),
         of(SITE, routes!(cluster::get)),
         of(SITE, routes!(backup::status)),
         on(RequestClass::Transfer, ADMIN, routes!(backup::create)),

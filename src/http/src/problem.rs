@@ -186,7 +186,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::ProtectedBranch { .. }
         | Rejection::Held { .. }
         | Rejection::Restarting { .. }
-        | Rejection::AwaitsUpgrade
+        | Rejection::AwaitsUpgrade { .. }
         | Rejection::NewerRelease { .. }
         | Rejection::Quarantined { .. }
         | Rejection::NoFormerRelease(_)

@@ -197,7 +197,6 @@ fn of_servers(survey: &Survey, out: &mut Scrape) {
     out.add(&metric::FAILURE_TOLERANCE, &[], tolerance);
     let diverged = servers.members.values().filter(|server| server.has_diverged).count();
     out.add(&metric::SERVERS_DIVERGED, &[], diverged as f64);
-    out.add(&metric::FEATURE_LEVEL, &[], f64::from(servers.feature_level));
 }
 
 fn of_conditions(

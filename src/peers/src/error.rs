@@ -9,7 +9,7 @@ pub enum PeerError {
     /// The other server does not accept this server's certificate or version.
     #[error("server {server} refuses this server: {reason}")]
     Refused { server: u64, reason: String },
-    /// The other server is starting or stopping, or runs a version that lacks the method.
+    /// The other server is starting or stopping, and has no handler for the method.
     #[error("server {server} does not answer `{method}`")]
     Unsupported { server: u64, method: &'static str },
     #[error("server {server} did not answer `{method}` in time")]

@@ -266,10 +266,10 @@ impl Peers {
                 .map_err(|error| broken(&*error))?;
             let reason = String::from_utf8_lossy(&reason.to_bytes()).into_owned();
             Err(match head.status {
-                StatusCode::FORBIDDEN => PeerError::Refused { server, reason },
-                StatusCode::NOT_FOUND if reason == wire::ANSWER_OF_0_1_0 => {
+                StatusCode::FORBIDDEN if reason.starts_with(wire::REFUSAL_OF_0_2_0) => {
                     PeerError::Refused { server, reason: wire::MIXED_VERSIONS.to_owned() }
                 }
+                StatusCode::FORBIDDEN => PeerError::Refused { server, reason },
                 StatusCode::NOT_FOUND => PeerError::Unsupported { server, method: method.name },
                 _ => PeerError::Broken { server, cause: reason },
             })

@@ -15,18 +15,19 @@ use crate::authenticator::Authenticator;
 
 pub(crate) const HTTP2: &[u8] = b"h2";
 pub(crate) const CONSENSUS: &[u8] = b"swell-consensus";
-pub(crate) const MESH: &[u8] = b"swell-mesh-2";
+pub(crate) const MESH: &[u8] = b"swell-mesh-3";
 
-/// The beginning of each request's path. Version 0.1.0 has none and another [`MESH`], so neither
-/// version acts on a message of the other.
-pub(crate) const PATH_PREFIX: &str = "/2/";
+/// The beginning of each request's path. The number here and in [`MESH`] is the format of the
+/// state, so no server acts on a message of another version.
+pub(crate) const PATH_PREFIX: &str = "/3/";
 
-/// The answer of version 0.1.0 to every request of this version.
-pub(crate) const ANSWER_OF_0_1_0: &str = "no such method";
+/// The beginning of the reason with which version 0.2.0 refuses this version. It names the wrong
+/// versions, so it is replaced.
+pub(crate) const REFUSAL_OF_0_2_0: &str = "servers of version 0.1.0 and of later versions";
 
-/// The reason that both sides give when one of them runs version 0.1.0.
-pub(crate) const MIXED_VERSIONS: &str = "servers of version 0.1.0 and of later versions cannot be \
-    mixed; stop all servers, upgrade them, and start them together";
+/// The reason that both sides give when they run different versions.
+pub(crate) const MIXED_VERSIONS: &str = "servers of different versions cannot be mixed; stop all \
+    servers, upgrade them, and start them together";
 
 /// Timeout for connecting and for the handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -18,8 +18,23 @@ pub enum Error {
     )]
     Outdated { server: u64, log: PathBuf },
     /// The data directory must first go through [`crate::upgrade`].
-    #[error("the data directory has the state of version 0.1.0; `swell server` converts it")]
+    #[error("the data directory has the state of version 0.2.0; `swell server` converts it")]
     Unconverted,
+    /// The state is older than that of the previous release.
+    #[error(
+        "this is the state of version 0.1.0, which this version cannot convert; upgrade or restore \
+         it with version 0.2.0 first"
+    )]
+    TooOld,
+    /// A later release wrote the state.
+    #[error("this is the state of a later version; use that version")]
+    TooNew,
+    /// These machines have missed the previous upgrade.
+    #[error(
+        "version 0.1.0 still runs on {0}, which this version would refuse; start this server with \
+         version 0.2.0 again, and upgrade or remove those machines first"
+    )]
+    MachinesTooOld(swell_records::fleet::outdated::MachineSample),
     /// The node's options contradict each other.
     #[error("failed to start a node with these options: {0}")]
     Options(String),

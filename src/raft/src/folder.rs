@@ -13,11 +13,12 @@ use std::{
 use openraft::EntryPayload;
 use swell_records::{
     command::Action,
-    server::{FeatureLevels, ServerAction, Servers},
+    server::{STATE_FORMAT, ServerAction, Servers},
 };
-use swell_rules::upgrade;
+use swell_rules::upgrade::{self, Age};
 use swell_storage::{
-    EventStore, StateStore, StorageError, checkpoint::SnapshotStore, log::RaftLog, state::StateDb,
+    EventStore, StateStore, StorageError, View, checkpoint::SnapshotStore, log::RaftLog,
+    state::StateDb,
 };
 
 use crate::{
@@ -60,18 +61,30 @@ pub fn open(options: &Options) -> Result<Opened, Error> {
     }
 
     let opened = open_parts(data_dir)?;
-    if !options.awaits_conversion && is_unconverted(&opened.log, &opened.state)? {
+    if !options.awaits_conversion && is_unconverted(&opened.log, &opened.state.view())? {
         return Err(Error::Unconverted);
     }
     Ok(opened)
 }
 
-/// Whether the directory is that of version 0.1.0. While state is empty, the entry that founded the
-/// cluster tells.
-pub fn is_unconverted(log: &RaftLog, state: &StateStore) -> Result<bool, Error> {
-    let view = state.view();
-    if !Servers::load(&view).map_err(Error::stopped)?.members.is_empty() {
-        return upgrade::is_needed(&view).map_err(Error::stopped);
+/// Whether the state is that of the previous release.
+///
+/// # Errors
+/// [`Error::TooOld`] or [`Error::TooNew`], if this version can neither read nor convert it.
+pub fn is_unconverted(log: &RaftLog, state: &View) -> Result<bool, Error> {
+    match Age::of(format_of(log, state)?) {
+        Age::Current => Ok(false),
+        Age::Previous => Ok(true),
+        Age::TooOld => Err(Error::TooOld),
+        Age::TooNew => Err(Error::TooNew),
+    }
+}
+
+/// While state is empty, the entry that founded the cluster tells its format.
+fn format_of(log: &RaftLog, state: &View) -> Result<u32, Error> {
+    let servers = Servers::load(state).map_err(Error::stopped)?;
+    if !servers.members.is_empty() {
+        return Ok(servers.format);
     }
 
     for bytes in log.read(0..FOUNDED_WITHIN, usize::MAX)? {
@@ -79,16 +92,35 @@ pub fn is_unconverted(log: &RaftLog, state: &StateStore) -> Result<bool, Error> 
         let EntryPayload::Normal(group) = entry.payload else { continue };
         for command in group.commands.iter() {
             if let Action::Server(ServerAction::Found { info, .. }) = &command.action {
-                return Ok(info.feature_levels.max < FeatureLevels::SUPPORTED.min);
+                return Ok(info.format);
             }
         }
     }
-    Ok(false)
+    Ok(STATE_FORMAT)
+}
+
+/// Opens the log, and takes the directory over if an earlier version used it last. That version
+/// cannot return afterward, so everything that would send the operator back is checked first.
+fn open_log(data_dir: &Path) -> Result<RaftLog, Error> {
+    let log = RaftLog::open(&data_dir.join(LOG))?;
+    if log.is_fenced() {
+        return Ok(log);
+    }
+
+    if let Some(state) = StateStore::peek(&data_dir.join(STATE))?
+        && is_unconverted(&log, &state)?
+    {
+        let machines = upgrade::left_behind(&state).map_err(Error::stopped)?;
+        if machines.count > 0 {
+            return Err(Error::MachinesTooOld(machines));
+        }
+    }
+    Ok(log.fence()?)
 }
 
 /// Like `open`, but accepts an outdated log, which may be the best copy that is left.
 pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
-    let log = RaftLog::open(&data_dir.join(LOG))?;
+    let log = open_log(data_dir)?;
     let state = StateStore::open(&data_dir.join(STATE))?;
     let snapshots = SnapshotStore::open(&data_dir.join(SNAPSHOTS))?;
     let events = EventStore::open(&data_dir.join(EVENTS))?;
@@ -101,8 +133,8 @@ pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     let purged = purged.map(|id| id.index);
     let bounds = LogBounds { end: held.last().or(purged), purged };
     reconcile(bounds, &state, &snapshots, log.path())?;
-    if is_unconverted(&log, &state)? {
-        // The current rules would not write the missing events as version 0.1.0 did.
+    if is_unconverted(&log, &state.view())? {
+        // The current rules would not write the missing events as the previous release did.
         events.skip_to(last_event(&state).map_err(Error::stopped)?)?;
     } else {
         recover_events(bounds, &state, &snapshots, &events)?;

@@ -25,7 +25,7 @@
 //! - `survey`, `history`: ask the servers for their health, and for the hash of their event chain
 //! - `threads`: dedicated threads for consensus
 //! - `offline`: changes the data directory of a stopped node, for a restore or recovery
-//! - `upgrade`: brings all servers from the state of version 0.1.0 to the same converted state
+//! - `upgrade`: brings all servers from the state of version 0.2.0 to the same converted state
 //! - `bulk`: fills a data directory with a long history, for benchmarks
 
 mod appends;

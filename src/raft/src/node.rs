@@ -33,8 +33,7 @@ use super::{
     threads::ConsensusThreads,
 };
 use swell_peers::Peers;
-use swell_records::{command::Outcome, server::Servers};
-use swell_rules::server::feature_level::check_action;
+use swell_records::command::Outcome;
 use swell_storage::{EventStore, PlantedBug, View, log::RaftLog, size_of_dir};
 use swell_values::{digest::Digest, event_seq::EventSeq, units::Timestamp};
 use swell_wire::interfaces::{Proposal, ProposeError, Proposer};
@@ -425,12 +424,6 @@ async fn found_if_empty(
 
 impl Proposer for Node {
     fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
-        // The feature level only rises, so a check against lagging state errs on the safe side.
-        if let Err(refusal) = check_action(&proposal.action, || {
-            Servers::load(&self.view()).unwrap_or_default().feature_level
-        }) {
-            return Box::pin(std::future::ready(Err(ProposeError::Rejected(refusal.into()))));
-        }
         Box::pin(self.shared.queue.propose(proposal))
     }
 }

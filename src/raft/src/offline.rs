@@ -81,11 +81,11 @@ impl OfflineFolder {
     }
 
     /// Applies the rest of the log, committed or not, because a lost leader may have acknowledged
-    /// any of these entries. The state of version 0.1.0 is converted first. Afterward the directory
+    /// any of these entries. The state of version 0.2.0 is converted first. Afterward the directory
     /// must never rejoin its former cluster.
     pub fn apply_log(&self) -> io::Result<()> {
         let Opened { log, state, events, .. } = &self.0;
-        if is_unconverted(log, state).map_err(io::Error::other)? {
+        if is_unconverted(log, &state.view()).map_err(io::Error::other)? {
             return self.convert(self.known_term()? + 1);
         }
 
@@ -103,7 +103,7 @@ impl OfflineFolder {
         Ok(())
     }
 
-    /// Converts the state of version 0.1.0 and applies the rest of the log, in one transaction. The
+    /// Converts the state of version 0.2.0 and applies the rest of the log, in one transaction. The
     /// result counts as a further entry, in `term`. No log has that entry, so other servers can
     /// reach it only through a snapshot.
     pub(crate) fn convert(&self, term: u64) -> io::Result<()> {
@@ -115,11 +115,20 @@ impl OfflineFolder {
         let mut tx = db.transaction();
         upgrade::convert(&mut tx).map_err(io::Error::other)?;
 
+        // The current rules decide the commands that this server has not applied. They may decide
+        // otherwise than another server did before it stopped. That cannot split the cluster,
+        // because every other server discards its state for this one. A command that they reject
+        // changes nothing, but may have been confirmed, so the operator is told.
         let mut position = position(&db)?;
         while let Some(entries) = self.entries_after(position.last)? {
             let mut batch = AppliedBatch::default();
             for entry in entries {
-                apply_entry(&mut tx, &mut position, &mut batch, entry)?;
+                let index = entry.log_id.index;
+                let answered = apply_entry(&mut tx, &mut position, &mut batch, entry)?;
+                let answers = answered.into_iter().flat_map(|(_, answers)| answers);
+                for rejection in answers.filter_map(Result::err) {
+                    tracing::warn!(index, %rejection, "rejected a command from before the upgrade");
+                }
             }
             events.append(batch.events.iter().map(Arc::as_ref))?;
         }
@@ -190,8 +199,39 @@ mod tests {
     use swell_records::{
         command::{ClusterAction, Command},
         event::follow_chain,
+        server::{Server, ServerState, Servers},
+        tables::Tables as _,
     };
     use swell_values::{event_seq::EventSeq, principal::Principal};
+
+    /// Starts a node on a state that has `format`, and returns why it refuses.
+    async fn refusal(format: u32) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = OfflineFolder::open(dir.path()).unwrap();
+        let server = Server {
+            info: swell_rules::testing::server_info(1),
+            state: ServerState::Voter,
+            has_diverged: false,
+            key: None,
+            is_out_of_space: false,
+        };
+        let db = folder.state().current();
+        let mut tx = db.transaction();
+        tx.put(&Servers { members: [(1, server)].into(), format, ..Servers::default() }).unwrap();
+        tx.commit(&applied(&Position::default()).unwrap()).unwrap();
+        db.sync().unwrap();
+        drop(db);
+        drop(folder);
+
+        Node::start(Options::new(dir.path(), 1)).await.err().unwrap().to_string()
+    }
+
+    #[tokio::test]
+    async fn state_of_another_version_is_refused_with_the_version_to_use() {
+        assert!(refusal(1).await.contains("with version 0.2.0 first"));
+        assert!(refusal(2).await.contains("`swell server` converts it"));
+        assert!(refusal(4).await.contains("a later version"));
+    }
 
     #[tokio::test]
     async fn sole_voter_keeps_entries_that_it_did_not_know_to_be_committed() {

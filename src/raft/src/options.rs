@@ -53,7 +53,7 @@ pub struct Options {
     /// the largest wave.
     pub feed_bytes_max: usize,
     /// Whether the node runs only to receive the converted state. It then accepts the state of
-    /// version 0.1.0, and never leads.
+    /// version 0.2.0, and never leads.
     pub awaits_conversion: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Brings a server from the state of version 0.1.0 to the converted state, before it serves. One
+//! Brings a server from the state of version 0.2.0 to the converted state, before it serves. One
 //! server converts, and the others receive its snapshot (docs/adr/0051-the-upgrade-from-0-1-0.md).
 //! `rules::upgrade` chooses that server, and knows what the conversion changes.
 
@@ -26,13 +26,10 @@ use super::{
     types::Vote,
 };
 use swell_peers::{Channel, Method, Peers};
-use swell_records::server::Servers;
+use swell_records::server::{STATE_FORMAT, Servers};
 use swell_rules::upgrade::election::{Decision, Standing, decide};
 use swell_system::files::{Survives, replace};
 use swell_values::event_seq::EventSeq;
-
-/// The file beside the log that has the id of the server that this one backs.
-const BACKS_FILE: &str = "BACKS";
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
@@ -50,7 +47,7 @@ enum Progress {
     Converted(EventSeq),
 }
 
-/// The open data directory of a server of version 0.1.0.
+/// The open data directory of a server of version 0.2.0.
 pub struct Upgrade {
     options: Options,
     folder: OfflineFolder,
@@ -161,7 +158,7 @@ impl Upgrade {
         block_on(self.folder.0.log.save_vote(vote))?;
 
         self.folder.convert(term)?;
-        tracing::info!("converted the state of version 0.1.0");
+        tracing::info!("converted the state of version 0.2.0");
         Ok(())
     }
 
@@ -191,7 +188,7 @@ impl Upgrade {
     }
 }
 
-/// Tells the servers that still have the state of version 0.1.0 that `node` has the converted one.
+/// Tells the servers that still have the state of version 0.2.0 that `node` has the converted one.
 pub fn announce(node: &Node) -> io::Result<()> {
     if let Some((peers, after)) = node.peers().zip(converted_after(node)?) {
         peers.answer(&PROGRESS, move |_, ()| ready(Progress::Converted(after)));
@@ -199,10 +196,15 @@ pub fn announce(node: &Node) -> io::Result<()> {
     Ok(())
 }
 
+/// The last event before the conversion to the current format. The state of the previous release
+/// may remember a conversion of its own, which does not count.
 fn converted_after(node: &Node) -> io::Result<Option<EventSeq>> {
-    Ok(Servers::load(&node.view()).map_err(io::Error::other)?.converted_after)
+    let servers = Servers::load(&node.view()).map_err(io::Error::other)?;
+    Ok(if servers.format == STATE_FORMAT { servers.converted_after } else { None })
 }
 
+/// The file beside the log that has the id of the server that this one backs. Each conversion has
+/// its own, because the choice in an earlier one does not bind.
 fn backs_file(folder: &OfflineFolder) -> PathBuf {
-    folder.0.log.path().join(BACKS_FILE)
+    folder.0.log.path().join(format!("BACKS-{STATE_FORMAT}"))
 }

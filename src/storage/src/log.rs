@@ -37,10 +37,14 @@ use writer::{Request, write};
 /// room.
 const QUEUE_MAX: usize = 1024;
 
-/// An empty column family that keeps version 0.1.0 out of a data directory. That version checks no
-/// format before it applies entries. But it opens the log first, and RocksDB then fails with the
-/// name of the family that it does not know.
+/// An empty column family that keeps earlier versions out of a data directory. They check no format
+/// before they vote and apply entries. But they open the log first, and RocksDB then fails with the
+/// name of the family that they do not know.
 const FENCE: &str =
+    "a version later than 0.2.0 has used this directory; run that version, or restore a backup";
+
+/// The fence that version 0.2.0 left in its data directories.
+const FORMER_FENCE: &str =
     "a version later than 0.1.0 has used this directory; run that version, or restore a backup";
 
 /// The log and the vote. Cheap to clone. Dropping the last clone waits until all queued changes are
@@ -77,14 +81,43 @@ impl RaftLog {
     /// # Errors
     /// When the log is damaged, in use, or not writable.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
+        Self::open_with(path, false)
+    }
+
+    /// Whether earlier versions refuse this log. That holds for every log that this version
+    /// created.
+    pub fn is_fenced(&self) -> bool {
+        self.open.shared.db.cf_handle(FENCE).is_some()
+    }
+
+    /// Makes earlier versions refuse this log for good. The log must have no clones.
+    ///
+    /// # Errors
+    /// When the log cannot be opened again.
+    pub fn fence(self) -> Result<Self, StorageError> {
+        let path = self.path().to_owned();
+        drop(self);
+        Self::open_with(&path, true)
+    }
+
+    fn open_with(path: &Path, adds_fence: bool) -> Result<Self, StorageError> {
         files::create_dir(path)?;
         let mut options = rocks::options();
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        let db = DB::open_cf_descriptors(
-            &options,
-            path,
-            rocks::families(&options, [ENTRIES, META, FENCE]),
-        );
+
+        // A new log has no list. If the list is damaged, opening the database says so.
+        let present = DB::list_cf(&options, path).unwrap_or_default();
+        let has = |name: &str| present.iter().any(|family| family == name);
+        let mut families = Vec::new();
+        if adds_fence || has(FENCE) || !has(ENTRIES) {
+            families.push(FENCE);
+        }
+        if has(FORMER_FENCE) {
+            families.push(FORMER_FENCE);
+        }
+        families.extend([ENTRIES, META]);
+
+        let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, families));
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
 
         let shared = Shared {

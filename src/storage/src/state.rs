@@ -145,9 +145,23 @@ impl StateDb {
         merging.set_compaction_style(DBCompactionStyle::Universal);
         families.extend(rocks::families(&merging, APPENDED.map(Table::name)));
 
-        let db = Arc::new(OpenDatabase::new(
-            DB::open_cf_descriptors(&options, path, families).map_err(failed)?,
-        ));
+        Self::of(DB::open_cf_descriptors(&options, path, families).map_err(failed)?, path)
+    }
+
+    /// Opens the tables that exist, and changes no file.
+    pub(super) fn open_read_only(path: &Path) -> Result<Self, StorageError> {
+        let failed = |error| StorageError::rocks("open", path, error);
+        let mut options = rocks::options();
+        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+
+        let names = DB::list_cf(&options, path).map_err(failed)?;
+        let families = rocks::families(&options, names.iter().map(String::as_str));
+        let db = DB::open_cf_descriptors_read_only(&options, path, families, false);
+        Self::of(db.map_err(failed)?, path)
+    }
+
+    fn of(db: DB, path: &Path) -> Result<Self, StorageError> {
+        let db = Arc::new(OpenDatabase::new(db));
         let committed = ArcSwap::new(Committed::new(&db, read_applied(&db, path)?));
         let folder = GenerationFolder { path: path.to_owned(), is_retired: AtomicBool::new(false) };
         Ok(Self { committed, db, folder, recent_writes: Mutex::default() })

@@ -47,6 +47,20 @@ impl StateStore {
         Ok(Self { dir: dir.to_owned(), current: Arc::new(ArcSwap::from_pointee(db)) })
     }
 
+    /// Reads the state in `dir`, if it has any, and changes no file. [`Self::open`] adds the tables
+    /// of this version, after which earlier versions cannot open the state.
+    ///
+    /// # Errors
+    /// When the database is damaged.
+    pub fn peek(dir: &Path) -> Result<Option<View>, StorageError> {
+        if !dir.exists() {
+            return Ok(None);
+        }
+        let present = files::entries(dir)?.iter().filter_map(|path| generation_of(path)).max();
+        let Some(present) = present else { return Ok(None) };
+        Ok(Some(View::new(Arc::new(StateDb::open_read_only(&folder(dir, present))?))))
+    }
+
     /// Returns the current generation.
     pub fn current(&self) -> Arc<StateDb> {
         self.current.load_full()

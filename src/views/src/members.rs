@@ -22,7 +22,6 @@ pub fn members_view(survey: &Survey, mut content: BTreeMap<u64, MemberContentVie
     MembersView {
         servers: survey.servers.members.iter().map(view).collect(),
         failure_tolerance: tolerance,
-        feature_level: survey.servers.feature_level,
         advice: advice(survey, tolerance),
     }
 }
@@ -46,7 +45,6 @@ fn member(
         api_address: info.api_address,
         peer_address: info.peer_address,
         version: info.version,
-        feature_level_max: info.feature_levels.max,
         applied: survey.reports.get(&id).and_then(|report| report.as_ref().ok()?.applied),
         healthy: problem.is_none(),
         problem,
@@ -106,8 +104,6 @@ fn advice(survey: &Survey, tolerance: Option<usize>) -> Option<String> {
         voters.iter().filter(|voter| survey.reports.get(voter).is_some_and(Result::is_ok)).count();
     let all = voters.len();
     let needed = voters.len() / 2 + 1;
-    let level =
-        survey.servers.members.values().map(|server| server.info.feature_levels.max).min()?;
     Some(match tolerance {
         None if answering < needed => format!(
             "This server reaches {answering} of {all} voters, and changes need {needed}; services keep running. Bring the others back. \
@@ -119,9 +115,6 @@ fn advice(survey: &Survey, tolerance: Option<usize>) -> Option<String> {
         }
         Some(0) if all == 2 => "With two voters, each is needed. Join a third: `swell cluster token --role server`.".into(),
         Some(0) if all > 2 => "Each healthy voter is needed now: stop none of them.".into(),
-        _ if level > survey.servers.feature_level => {
-            format!("Once you will not go back to the former version, run `swell cluster raise-feature-level {level}`.")
-        }
         _ => return None,
     })
 }

@@ -1,5 +1,5 @@
-//! Upgrades running clusters of version 0.1.0 to the program under test. `cargo xtask upgrade`
-//! builds that version, and names it in the variable `FIRST_SWELL`.
+//! Upgrades running clusters of version 0.2.0 to the program under test. `cargo xtask upgrade`
+//! builds that version, and names it in the variable `PREVIOUS_SWELL`.
 
 mod fleet;
 mod releases;
@@ -12,9 +12,9 @@ use crate::{
     servers::Servers,
 };
 
-/// The program of version 0.1.0.
-fn first_program() -> PathBuf {
-    std::env::var_os("FIRST_SWELL").expect("run this test with `cargo xtask upgrade`").into()
+/// The program of version 0.2.0.
+fn previous_program() -> PathBuf {
+    std::env::var_os("PREVIOUS_SWELL").expect("run this test with `cargo xtask upgrade`").into()
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -26,9 +26,9 @@ fn run(client: &Client, line: &str) -> String {
     client.ok(&words(line))
 }
 
-/// Whether `swell status` lists machines that still run version 0.1.0.
+/// Whether `swell status` lists machines that still run version 0.2.0.
 fn awaits_upgrade(client: &Client) -> bool {
-    text(&client.swell(&["status"]).stdout).contains("version 0.1.0")
+    text(&client.swell(&["status"]).stdout).contains("the previous version")
 }
 
 /// A command that works on the data directory of `server`.

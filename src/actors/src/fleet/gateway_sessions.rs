@@ -34,7 +34,7 @@ use swell_values::{
 use swell_wire::{
     desired::StateVersion,
     interfaces::Link,
-    protocol::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX, awaits_upgrade},
+    protocol::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX},
     routing::{
         messages::{ExpiringFile, GatewayHello, GatewayToServer, ServerToGateway},
         traffic::{RecentTotals, TrialKey, TrialTraffic},
@@ -402,8 +402,7 @@ impl Session {
             let mut gateways = shared.gateways();
             let number = (gateways.connected() < GATEWAYS_MAX)
                 .then(|| gateways.connect(&hello.gateway, &hello.name, held))?;
-            // A gateway that awaits its upgrade is sent no routes, so no instance may depart.
-            if hello.state_version > published || awaits_upgrade(hello.version) {
+            if hello.state_version > published {
                 gateways.found_ahead(number);
             } else if held.is_none() {
                 // The gateway has no table yet, and its first one may be the current one.
@@ -440,7 +439,7 @@ impl Session {
 
         loop {
             tokio::select! {
-                due = pace.due(), if !gateway.is_unacknowledged() && !awaits_upgrade(hello.version) => {
+                due = pace.due(), if !gateway.is_unacknowledged() => {
                     due?;
                     if self.shared.published.borrow().index < index_min {
                         pace.wait_for_routes(link).await?;
@@ -459,7 +458,7 @@ impl Session {
                     }
                     send(link, ServerToGateway::Heartbeat).await?;
                     // Before the first comparison, the gateway's services are not known.
-                    if gateway.is_compared() && !awaits_upgrade(hello.version) {
+                    if gateway.is_compared() {
                         send(link, ServerToGateway::ReadTraffic).await?;
                     }
                     // The leader may have unregistered the gateway just as it reconnected.

@@ -53,7 +53,6 @@ use swell_wire::{
         messages::{LogChunk, RunnerRefusal, RunnerToServer, ServerToRunner},
     },
     interfaces::{Link, LogSource, Proposal, ProposeError, Proposer as _},
-    protocol::awaits_upgrade,
 };
 
 /// Time without a frame after which a session ends. It is half the grace period, so that a runner
@@ -95,8 +94,6 @@ struct Connected {
     assignments_changed: Arc<Notify>,
     logs: Arc<LogRelay>,
     is_pooled: bool,
-    /// Whether the runner awaits its upgrade. It then finishes its builds, and gets no others.
-    is_outdated: bool,
 }
 
 /// Holds a runner's name until its session is dropped.
@@ -173,12 +170,8 @@ impl RunnerSessions {
         }
 
         let (logs, mut log_requests) = LogRelay::new();
-        let session = Connected {
-            assignments_changed: Arc::default(),
-            logs,
-            is_pooled: info.is_pooled,
-            is_outdated: awaits_upgrade(version),
-        };
+        let session =
+            Connected { assignments_changed: Arc::default(), logs, is_pooled: info.is_pooled };
         let Some(_registration) = self.register(name, &session) else {
             return refuse(link, RunnerRefusal::NameInUse).await;
         };
@@ -240,8 +233,7 @@ impl RunnerSessions {
                 }
                 // Keep only assigned attempts. Heartbeats are relayed to all servers, so a runner
                 // must not control their size.
-                let accepts_work = status.accepts_work && !session.is_outdated;
-                self.liveness.heartbeat(name, &status.attempts & assigned, accepts_work);
+                self.liveness.heartbeat(name, &status.attempts & assigned, status.accepts_work);
                 if !session.is_pooled {
                     return send(link, ServerToRunner::Heartbeat).await;
                 }

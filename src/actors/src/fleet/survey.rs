@@ -22,7 +22,7 @@ use swell_values::{
 };
 use swell_wire::{
     interfaces::{Link, Proposal, ProposeError, Proposer as _},
-    protocol::{AgentToServer, SILENCE_MAX, ServerToAgent, awaits_upgrade},
+    protocol::{AgentToServer, SILENCE_MAX, ServerToAgent},
     routing::messages::{GatewayHello, GatewayToServer, ServerToGateway},
 };
 
@@ -83,7 +83,7 @@ pub(crate) async fn gateway(
     link: &mut Link<GatewayToServer, ServerToGateway>,
 ) -> Result<(HeldRoutes, InternalSites, u64), SurveyError> {
     let view = node.view();
-    if Restore::load(&view)?.is_none() || awaits_upgrade(hello.version) {
+    if Restore::load(&view)?.is_none() {
         return Ok(Default::default());
     }
     let is_from_before = hello.state_version.cluster < Cluster::load(&view)?.generation;

@@ -29,8 +29,7 @@ use swell_rules::rollout::{
     Stage, StageClock,
     checks::is_checked,
     decide::{
-        Conditions, Cooldown, awaits_members, awaits_upgrade, next, next_due, promotion_step,
-        start_or_reject,
+        Conditions, Cooldown, awaits_members, next, next_due, promotion_step, start_or_reject,
     },
     processes::is_baking,
 };
@@ -71,17 +70,6 @@ enum Step {
 impl RolloutReconciler {
     pub fn new(id: RolloutId) -> Self {
         Self { id, clock: StageClock::default(), cooldown: None, checks: None, processes: None }
-    }
-
-    /// Whether the rollout waits for the upgrade of machines. It then continues later as it does
-    /// under a new leader.
-    fn stands_still<T: ReadTables>(&mut self, tables: &T) -> Result<bool, TablesError> {
-        let Some(head) = tables.get::<RolloutHead>(&key(self.id.0))? else { return Ok(false) };
-        let waits = awaits_upgrade(tables, &head)?;
-        if waits {
-            *self = Self::new(self.id);
-        }
-        Ok(waits)
     }
 
     /// Returns the action that follows from the checks of the current step. `now` is from a
@@ -179,9 +167,7 @@ impl RolloutReconciler {
             });
         }
 
-        if let Some(WaitReason::Upgrade | WaitReason::Blocked(BlockReason::Accessory { .. })) =
-            decision.waits_for
-        {
+        if let Some(WaitReason::Blocked(BlockReason::Accessory { .. })) = decision.waits_for {
             return Ok(Step::Wait(Requeue::After(PLAN_AGAIN_AFTER)));
         }
         if matches!(decision.waits_for, Some(WaitReason::Blocked(BlockReason::Promotion(_)))) {
@@ -207,9 +193,6 @@ impl Reconciler for RolloutReconciler {
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         for _ in 0..STEPS_MAX {
             let now = || Millis(awake_clock::now().as_millis() as u64);
-            if self.stands_still(&context.node.view())? {
-                return Ok(Requeue::After(PLAN_AGAIN_AFTER));
-            }
             if let Some(action) = self.check(context, now()).await? {
                 context.propose(Self::NAME, action).await?;
                 continue;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::supervision::awake_clock;
 use swell_records::{
-    fleet::{EnvironmentAction, connected_of, outdated},
+    fleet::{EnvironmentAction, connected_of},
     rollout::{Deployment, DeploymentByPipeline, deployment_key},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
@@ -57,11 +57,6 @@ impl Stragglers {
             let deployment: Option<Deployment> =
                 tables.get(&deployment_key(&there.environment, pipeline))?;
             let Some(deployment) = deployment else { continue };
-            let has_steps = deployment.open_restart().is_some() || deployment.is_catching_up();
-            if has_steps && outdated::holds_back(tables, &there.environment)? {
-                next.is_more_expected = true;
-                continue;
-            }
 
             if let Some(restart) = deployment.open_restart() {
                 let mut clock = self.batches.remove(&there.environment).unwrap_or_default();

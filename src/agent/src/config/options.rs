@@ -142,6 +142,9 @@ pub enum AgentError {
     /// A record in the data directory cannot be read.
     #[error(transparent)]
     Record(#[from] checksummed_file::Error),
+    /// A directory is still as version 0.1.0 left it.
+    #[error("{} is from version 0.1.0; run the agent of version 0.2.0 once, which takes it over", .0.display())]
+    TooOld(PathBuf),
     /// The policy is invalid.
     #[error("failed to apply `[policy]` and `service_data`")]
     Policy(#[from] PolicyError),

@@ -15,10 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::data_dirs::{self, Owner};
-use crate::{
-    config::refusal::Refusal,
-    state::{data_folder::MAGIC, journal::Instance},
-};
+use crate::{config::refusal::Refusal, state::data_folder::MAGIC};
 use swell_sandbox::shim::IMAGE_IDS;
 use swell_system::checksummed_file::{self, Error};
 use swell_values::ids::DeploymentId;
@@ -88,24 +85,6 @@ impl BoundData {
         let file = data_dir.join("bound-data");
         let known = checksummed_file::load(&file, MAGIC)?.unwrap_or_default();
         Ok(Self { file, known: Mutex::new(known) })
-    }
-
-    pub fn save(&self) -> Result<(), Error> {
-        checksummed_file::save(&self.file, MAGIC, &*self.lock())
-    }
-
-    /// Remembers the directories of an instance of version 0.1.0, until the next [`Self::save`].
-    pub fn adopt(&self, id: &DeploymentId, root: &Path, instance: &Instance) {
-        for entry in &instance.settings.settings.data {
-            let path = path_of(root, entry);
-            let identity = identity_at(&path);
-            if instance.served || identity.is_some() {
-                self.lock()
-                    .entry(id.clone())
-                    .or_default()
-                    .insert(path, vec![Use { binding: 0, identity }]);
-            }
-        }
     }
 
     /// Whether a directory that the deployment has used is still there.

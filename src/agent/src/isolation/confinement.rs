@@ -16,7 +16,6 @@ use super::{
     bound_data::{BoundData, Wanted},
     data_dirs::Owner,
     id_claims::IdClaims,
-    upgrade,
 };
 use crate::{
     config::{
@@ -90,9 +89,7 @@ impl Confinement {
             is_isolated.then(|| IdClaims { folder: options.id_claims.clone(), range: policy.ids });
 
         let data = Arc::new(BoundData::load(data_dir)?);
-        let mut layout =
-            Layout { data_dir: data_dir.to_owned(), service_data, heirs: BTreeMap::new() };
-        upgrade::find_heirs(&mut layout, &data)?;
+        let layout = Layout::load(data_dir, service_data)?;
 
         let is_restricted = is_isolated && !process_namespaces().ok;
         let warning = is_restricted.then_some(InstanceWarning::NoProcessNamespace);

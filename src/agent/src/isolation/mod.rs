@@ -6,11 +6,9 @@
 //! - `exclusive`: named users and fixed ports, which two environments cannot share
 //! - `data_dirs`: the directories that a service keeps across releases
 //! - `bound_data`: remembers those directories, and refuses to replace them with empty ones
-//! - `upgrade`: takes over the directories that version 0.1.0 left
 
 mod bound_data;
 pub(crate) mod confinement;
 mod data_dirs;
 pub(crate) mod exclusive;
 mod id_claims;
-mod upgrade;

@@ -10,14 +10,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::data_folder::{STOPPED, names_in};
-use swell_system::files::FileError;
+use super::data_folder::{MAGIC, STOPPED, names_in};
+use crate::config::options::AgentError;
+use swell_system::{checksummed_file, files::FileError};
 use swell_values::{
     digest::Digest,
     ids::{DeploymentId, EnvironmentName, PipelineName},
 };
 
-/// For each pipeline that ran here when the agent was upgraded, the environment that it ran for.
+/// For each pipeline that ran here when the agent left version 0.1.0, the environment that it ran for.
 pub(crate) type Heirs = BTreeMap<PipelineName, EnvironmentName>;
 
 /// The paths of all deployments on this target.
@@ -29,6 +30,24 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
+    /// Reads the heirs that version 0.2.0 recorded when it took over the directories of 0.1.0.
+    ///
+    /// # Errors
+    /// When that takeover has not happened. The agent would lose track of instances and their data.
+    pub fn load(data_dir: &Path, service_data: PathBuf) -> Result<Self, AgentError> {
+        let heirs = checksummed_file::load(&data_dir.join("heirs"), MAGIC)?.unwrap_or_default();
+        let layout = Self { data_dir: data_dir.to_owned(), service_data, heirs };
+
+        for name in names_in(&data_dir.join("pipelines"))? {
+            let Ok(pipeline) = name.parse::<PipelineName>() else { continue };
+            let folder = layout.folder_named(&name);
+            if !layout.heirs.contains_key(&pipeline) && folder.join("journal").exists() {
+                return Err(AgentError::TooOld(folder));
+            }
+        }
+        Ok(layout)
+    }
+
     /// The name of the deployment's directory, its link in `current`, and its control group.
     pub fn name(&self, id: &DeploymentId) -> String {
         if self.heirs.get(&id.pipeline) == Some(&id.environment) {

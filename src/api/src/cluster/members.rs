@@ -15,8 +15,6 @@ pub struct MembersView {
     /// Number of additional voters that can fail without losing the majority. Null if the healthy
     /// voters are already no majority.
     pub failure_tolerance: Option<usize>,
-    /// Feature level that the cluster uses. A server's program must support this level.
-    pub feature_level: u32,
     /// Recommended next step for the cluster as a whole, if there is one.
     pub advice: Option<String>,
 }
@@ -37,8 +35,6 @@ pub struct MemberView {
     pub peer_address: String,
     /// Version of the server's program.
     pub version: String,
-    /// Highest feature level that the server's program supports.
-    pub feature_level_max: u32,
     /// Last log index that the server has applied. Null if it does not answer.
     pub applied: Option<u64>,
     /// Whether the server answers, follows a leader and has caught up.
@@ -97,12 +93,4 @@ pub struct TransferRequest {
 pub struct TransferView {
     /// Id of the server that leads now.
     pub leader: u64,
-}
-
-/// Feature level of the cluster.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct FeatureLevel {
-    /// Feature level that the binaries of all servers support.
-    pub level: u32,
 }

@@ -198,7 +198,7 @@ pub struct TargetView {
     pub drained: bool,
     /// Version of its agent.
     pub agent_version: String,
-    /// Whether its agent runs version 0.1.0, and so gets nothing new until it is upgraded.
+    /// Whether its agent still runs the previous version.
     #[serde(default)]
     pub awaits_upgrade: bool,
     /// Time at which the target first joined.

@@ -227,10 +227,6 @@ fn manage(command: &Manage) -> Words {
             format!("cluster remove {server}"),
         ),
         Manage::RemoveSomeServer => run("first remove one", "cluster remove SERVER"),
-        Manage::RaiseFeatureLevel(level) => run(
-            "upgrade all servers, then raise the level",
-            format!("cluster raise-feature-level {level}"),
-        ),
     }
 }
 

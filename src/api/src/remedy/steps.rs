@@ -198,10 +198,7 @@ pub(super) fn outside(step: &Step) -> Words {
         Step::LeaveLoopback => say(
             "start the one on loopback with a --listen or --peer-listen that other machines reach",
         ),
-        Step::UpgradeServers => say("run a version there that supports the level"),
-        Step::RestoreEarlierBackup => {
-            say("to go back, restore a backup from before the level was raised")
-        }
+        Step::UpgradeServers => say("run the same version on all servers"),
         Step::ReportDefect => say("if there should be so many, report it as a defect"),
     }
 }

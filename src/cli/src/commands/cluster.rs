@@ -45,11 +45,6 @@ pub enum ClusterCommand {
         /// Name or id of the server [default: any healthy voter]
         server: Option<ServerName>,
     },
-    /// Enables the features of a new version; afterward no server can be downgraded
-    RaiseFeatureLevel {
-        /// Feature level to enable, as suggested by `swell cluster status`
-        level: u32,
-    },
     /// Makes a stopped, surviving server the only one, after the majority was permanently lost
     Recover(recover::RecoverArgs),
     /// Accepts sign-ins and earlier tokens again after a restore or a recovery
@@ -79,9 +74,6 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<Exit> {
             members::remove(context, server.as_str(), args).await
         }
         ClusterCommand::TransferLeader { server } => members::transfer(context, server).await,
-        ClusterCommand::RaiseFeatureLevel { level } => {
-            members::raise_feature_level(context, level).await
-        }
         ClusterCommand::Recover(args) => recover::run(context, None, args).await,
         ClusterCommand::ResumeAccess { yes } => recover::resume_access(context, yes).await,
         ClusterCommand::SealKey(command) => backup::seal_key(context, command).await,
@@ -146,7 +138,6 @@ async fn status(context: &Context) -> Result<Exit> {
                 ),
             ),
             ("generation", cluster.generation.to_string()),
-            ("feature level", members.feature_level.to_string()),
             ("events", format!("{}, newest {}", cluster.events, cluster.last_event)),
             ("targets", format!("{}, {} connected", cluster.targets, cluster.targets_connected)),
             ("runners", cluster.runners.to_string()),

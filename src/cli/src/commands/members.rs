@@ -1,5 +1,5 @@
 //! The servers in `swell cluster` and `swell doctor`: showing them, removing one, moving
-//! leadership, raising the feature level.
+//! leadership.
 
 use super::or_dash;
 use crate::{
@@ -9,9 +9,7 @@ use crate::{
     human,
     output::table,
 };
-use swell_api::cluster::members::{
-    FeatureLevel, MemberView, MembersView, ServerRemovalQuery, TransferRequest,
-};
+use swell_api::cluster::members::{MemberView, MembersView, ServerRemovalQuery, TransferRequest};
 use swell_client::{Answer, Client, api};
 use swell_values::ids::ServerName;
 
@@ -56,14 +54,6 @@ pub async fn transfer(context: &Context, to: Option<ServerName>) -> Result<Exit>
     let Answer { view, value } =
         context.client()?.send(api::transfer_leadership(&TransferRequest { to })).await?;
     context.output.result(&value, || format!("server {} leads\n", view.leader))?;
-    Ok(Exit::Done)
-}
-
-/// Runs `swell cluster raise-feature-level`.
-pub async fn raise_feature_level(context: &Context, level: u32) -> Result<Exit> {
-    let Answer { value, .. } =
-        context.client()?.send(api::raise_feature_level(&FeatureLevel { level })).await?;
-    context.output.result(&value, || format!("the feature level is {level}\n"))?;
     Ok(Exit::Done)
 }
 

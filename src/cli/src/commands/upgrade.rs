@@ -90,7 +90,7 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
     context.output.result(&json!({ "from": from, "to": to }), || {
         format!("switched {} from {from} to {to}\n", program.display())
     })?;
-    context.output.progress("run `systemctl try-restart 'swell-*.service'`, on one server or gateway at a time; instances keep running");
+    context.output.progress("stop all servers and start them together, then restart the other roles, one gateway at a time; instances keep running");
     Ok(Exit::Done)
 }
 

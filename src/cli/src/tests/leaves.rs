@@ -73,7 +73,7 @@ pub fn fine(seen: &Seen) -> Reply {
         ("GET", ["v1", "cluster"]) => {
             json!({ "server": 1, "leader": 1, "last_event": "9.0", "event_head": DIGEST, "runners": 1, "version": env!("CARGO_PKG_VERSION") })
         }
-        (_, ["v1", "cluster", "servers" | "leader" | "feature-level", ..]) => {
+        (_, ["v1", "cluster", "servers" | "leader", ..]) => {
             json!({ "leader": 1, "failure_tolerance": 0, "servers": [{ "id": 1 }] })
         }
         (_, ["v1", "cluster", "ca", ..]) => {
@@ -390,7 +390,6 @@ const RUNS: &[&[&str]] = &[
     &["cluster", "leave"],
     &["cluster", "remove", "2", "--force"],
     &["cluster", "transfer-leader"],
-    &["cluster", "raise-feature-level", "2"],
     &["cluster", "status"],
     &["cluster", "recover", "--yes"],
     &["cluster", "resume-access", "--yes"],

@@ -8,8 +8,7 @@ use swell_api::{
         AuthorityView, BackupStatusView, ClusterView, NewBackup, ReadyQuery, ReadyView,
         SealKeyView, SigningKeyView,
         members::{
-            FeatureLevel, MembersView, ServerRemovalQuery, ServerRemovalView, TransferRequest,
-            TransferView,
+            MembersView, ServerRemovalQuery, ServerRemovalView, TransferRequest, TransferView,
         },
     },
     request::Why,
@@ -54,11 +53,6 @@ pub fn get_authority() -> Request<AuthorityView> {
 /// Replaces the certificate authority.
 pub fn rotate_authority(body: &Why) -> Request<AuthorityView> {
     Request::post("/v1/cluster/ca/rotate", &[]).json(body)
-}
-
-/// Permanently raises the feature level.
-pub fn raise_feature_level(body: &FeatureLevel) -> Request<IgnoredAny> {
-    Request::post("/v1/cluster/feature-level", &[]).json(body)
 }
 
 /// Hands leadership to a healthy voter.

@@ -32,8 +32,8 @@ pub use builds::{
 };
 pub use cluster::{
     create_backup, export_seal_key, get_authority, get_backup_status, get_cluster, get_liveness,
-    get_readiness, get_signing_key, list_cluster_servers, raise_feature_level,
-    remove_cluster_server, resume_access, rotate_authority, transfer_leadership,
+    get_readiness, get_signing_key, list_cluster_servers, remove_cluster_server, resume_access,
+    rotate_authority, transfer_leadership,
 };
 pub use domains::{
     add_domain, end_maintenance, get_addresses, get_domain, list_domains, remove_domain,

@@ -33,8 +33,6 @@ swell_system::declare_metrics! {
     FAILURE_TOLERANCE: GAUGE "swell_failure_tolerance" []
         "The number of voting servers that can still fail before the cluster loses its majority. It is -1 if there is no \
          healthy majority.";
-    FEATURE_LEVEL: GAUGE "swell_feature_level" []
-        "The feature level of the cluster.";
     MACHINE_TOKEN_EXPIRY_TIMESTAMP_SECONDS: GAUGE "swell_machine_token_expiry_timestamp_seconds" []
         "The Unix time at which the next token of an agent, runner or gateway expires. The metric is absent if no such token \
          will expire.";

@@ -1,5 +1,4 @@
-//! The endpoints for servers below `/v1/cluster`: health, removal, leadership, and the feature
-//! level.
+//! The endpoints for servers below `/v1/cluster`: health, removal and leadership.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,8 +12,8 @@ use crate::{
     problem::Problem,
 };
 use swell_api::cluster::members::{
-    FeatureLevel, MemberContentView, MembersView, ServerRemovalQuery, ServerRemovalView,
-    TransferRequest, TransferView,
+    MemberContentView, MembersView, ServerRemovalQuery, ServerRemovalView, TransferRequest,
+    TransferView,
 };
 use swell_artifacts::store::ServerUsage;
 use swell_backup::count_missing_objects;
@@ -188,23 +187,6 @@ async fn recorded_successor(app: &App, index: u64) -> Result<Option<u64>, Proble
         Ok(event.and_then(|event| event.data.get(&DataKey::Server)?.parse::<u64>().ok()))
     })
     .await
-}
-
-/// Permanently raises the feature level. Binaries that do not support the level can no longer run
-/// as servers.
-#[utoipa::path(
-    post, path = "/v1/cluster/feature-level", operation_id = "raiseFeatureLevel", tag = "cluster",
-    request_body = FeatureLevel,
-    responses((status = OK, body = FeatureLevel)),
-)]
-pub async fn raise_feature_level(
-    State(app): State<App>,
-    caller: Caller,
-    guards: Guards,
-    Body(request): Body<FeatureLevel>,
-) -> Result<Json<FeatureLevel>, Problem> {
-    app.propose(caller, guards, ServerAction::RaiseFeatureLevel { level: request.level }).await?;
-    Ok(Json(request))
 }
 
 async fn latest(app: &App) -> Result<Servers, Problem> {

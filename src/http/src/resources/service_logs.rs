@@ -31,10 +31,7 @@ use crate::{
 use swell_api::build::log::{ServiceLogEntry, ServiceLogQuery};
 use swell_raft::View;
 use swell_records::{
-    fleet::{
-        Environment, Target, TargetAttributes, TargetByName, connected, is_member, members,
-        outdated::OutdatedMachines,
-    },
+    fleet::{Environment, Target, TargetAttributes, TargetByName, connected, is_member, members},
     health::TargetHealth,
     release::{Release, release_key},
     rollout::{Deployment, accessories_of},
@@ -204,21 +201,15 @@ fn sources(
         Some(target) => vec![target],
         None => chosen_targets(view, deployment, &health, &drained, &query, &mut notices)?,
     };
-    let outdated = OutdatedMachines::load(view)?.targets;
     let mut targets = Vec::new();
     for target in chosen {
-        let name = name_of(view, target)?;
-        if outdated.contains(target) {
-            notices.push(format!("the agent of {name} is too old to send its output; upgrade it"));
-        } else {
-            targets.push((target, name));
-        }
+        targets.push((target, name_of(view, target)?));
     }
     if targets.is_empty() && query.follow {
         let detail = format!("no target of {environment} can send that output");
         return Err(no_log(
             detail,
-            "`swell fleet ls` shows agents that need an upgrade".to_owned(),
+            "`swell fleet ls` shows which targets are connected".to_owned(),
         ));
     }
     Ok(Sources::Targets(targets, notices))

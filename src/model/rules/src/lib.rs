@@ -11,6 +11,7 @@
 //! - `ownership`, `promql`: what a team owns and may use, and which series its gates may read
 //! - `trust`, `sharing`, `weakening`: whose caches and which neighbors a protected environment
 //!   accepts, and what makes its protection weaker
+//! - `compatibility`: releases that machines of the previous version cannot take
 //! - `copies`: releases with the same content
 //! - `accessory`: how accessories differ from their definitions, and when a deploy waits for them
 //! - `assignment`: what each target should run
@@ -32,6 +33,7 @@ mod branches;
 pub mod build;
 pub mod certificate;
 pub mod cluster;
+mod compatibility;
 pub mod condition;
 pub mod context;
 mod copies;

@@ -23,7 +23,7 @@ use swell_values::{
 
 use crate::{
     access::{Permission, Resource, Rights, may_vouch},
-    copies,
+    compatibility, copies,
     health::DeploymentHealth,
     ownership, trust,
 };
@@ -43,6 +43,7 @@ pub fn check_entry<T: ReadTables>(
     let name = &environment.name;
     let protection = &environment.policy.protection;
     let id = &release.id;
+    compatibility::check_release(tables, name, release)?;
     // `planning::check_release` already limits a rollback to releases that ran here.
     if purpose == Purpose::Rollback {
         return Ok(Clearance::default());

@@ -29,7 +29,7 @@ use swell_records::{
         BlockReason, Deployment, Evidence, Purpose, Rollout, RolloutAction, RolloutHead,
         TargetSample, Verdict, WaitReason, deployment_key,
     },
-    server::{FeatureLevels, ServerInfo},
+    server::{STATE_FORMAT, ServerInfo},
     tables::{Key, MemoryTables, ReadTables, Record, Scan, Tables, TablesError, key},
     token::{Grant, TargetGrant},
 };
@@ -671,6 +671,6 @@ pub fn server_info(number: u64) -> ServerInfo {
         api_address: format!("192.0.2.{number}:7400"),
         peer_address: format!("192.0.2.{number}:7401"),
         version: "0.1.0".into(),
-        feature_levels: FeatureLevels::SUPPORTED,
+        format: STATE_FORMAT,
     }
 }

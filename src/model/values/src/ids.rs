@@ -280,8 +280,8 @@ impl fmt::Display for TokenId {
 serde_as_text_or_parts!(TokenId, u64, |id: &TokenId| id.0, TokenId);
 
 impl EnvironmentName {
-    /// Stands in for the environment that records and commands of version 0.1.0 do not name. No
-    /// text parses to this value.
+    /// Stands in for the environment that agents of version 0.1.0 did not name. A Raft log of 0.2.0
+    /// may still hold their reports. No text parses to this value.
     pub fn unnamed() -> Self {
         Self(SmolStr::default())
     }

@@ -48,12 +48,12 @@ pub const SILENCE_MAX: Millis = Millis::from_secs(30);
 /// Version of the messages that agents, runners and gateways exchange with servers. Raise it with
 /// every change to a message, at most once between two releases. docs/reference/compatibility.md
 /// has the rules for such a change.
-pub const PROTOCOL_VERSION: u16 = 12;
+pub const PROTOCOL_VERSION: u16 = 13;
 
-/// Whether a machine of this protocol version runs version 0.1.0. It keeps its session and its
-/// reports count, but it is sent no desired state, no routes and no new build.
+/// Whether a machine of this protocol version runs the previous release. It takes part in
+/// everything, but must be sent only what that release understands.
 pub const fn awaits_upgrade(machine: u16) -> bool {
-    machine < 12
+    machine < PROTOCOL_VERSION
 }
 
 /// Whether a server of protocol version `server` accepts a machine of version `machine`. It accepts
@@ -118,7 +118,7 @@ pub struct AgentHello {
     pub desired_hash: Option<Digest>,
     /// [`DesiredTarget::assigned_by`] of the desired state that the agent follows. If a rollout has
     /// assigned the same releases again, the server resends the state, so that the agent's reports
-    /// answer the new step. Version 11 sent `assigned_by` by pipeline, which is ignored.
+    /// answer the new step.
     #[serde(default, rename = "steps")]
     pub assigned_by: BTreeMap<DeploymentId, AssignedBy>,
     /// [`ReportsHash`] of the newest report on every deployment. If the server has recorded reports

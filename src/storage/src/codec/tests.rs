@@ -210,6 +210,7 @@ fn former_values_are_read_and_written_the_same() {
     assert_eq!(seen, BTreeSet::from(Table::ALL), "each table has its golden bytes");
 }
 
+/// Version 0.2.0 left most records of 0.1.0 as they were, so a cluster may still hold them.
 /// Remove a line only if a step of `rules::upgrade` rewrites all records of its table.
 #[test]
 fn values_of_the_first_version_are_read() {

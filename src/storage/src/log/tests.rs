@@ -23,6 +23,24 @@ fn first_bytes(log: &RaftLog) -> Vec<u8> {
     log.read(0..u64::MAX, usize::MAX).unwrap().iter().map(|entry| entry[0]).collect()
 }
 
+#[test]
+fn previous_version_can_open_its_log_until_it_is_fenced() {
+    let dir = TempDir::new().unwrap();
+    let open_as_previous = || {
+        let options = rocks::options();
+        let families = rocks::families(&options, [ENTRIES, META, FORMER_FENCE]);
+        DB::open_cf_descriptors(&options, dir.path(), families).map(drop)
+    };
+    open_as_previous().unwrap();
+
+    assert!(!RaftLog::open(dir.path()).unwrap().is_fenced());
+    open_as_previous().unwrap();
+
+    drop(RaftLog::open(dir.path()).unwrap().fence().unwrap());
+    assert!(open_as_previous().unwrap_err().to_string().contains(FENCE));
+    assert!(RaftLog::open(dir.path()).unwrap().is_fenced());
+}
+
 #[tokio::test]
 async fn writer_has_the_priority_of_consensus() {
     fn niceness() -> String {

@@ -168,10 +168,10 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
         }
         Cause::AwaitsUpgrade(names) => Wording::new(
             match finding.count {
-                1 => "1 machine still runs version 0.1.0".to_owned(),
-                count => format!("{count} machines still run version 0.1.0"),
+                1 => "1 machine still runs the previous version".to_owned(),
+                count => format!("{count} machines still run the previous version"),
             },
-            "upgrade and restart them; until then they get nothing new, and rollouts wait",
+            "upgrade and restart them; until then, releases that use new features are refused",
         )
         .detail(names.join(", ")),
         Cause::SnapshotDamaged => Wording::new(

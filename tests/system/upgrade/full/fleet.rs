@@ -5,14 +5,10 @@ use std::{
     fs,
     net::{SocketAddr, TcpListener},
     os::{fd::AsRawFd as _, unix::process::CommandExt as _},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use reqwest::Method;
-use serde_json::json;
-use swell_records::fleet::TARGET_GRACE;
-
-use super::{assert_ends, awaits_upgrade, first_program, offline, run, words};
+use super::{assert_ends, awaits_upgrade, offline, previous_program, run, words};
 use crate::{
     harness::{Client, Repo, SWELL, free_port, require_root, text},
     pusher::QUICK_BAKE,
@@ -55,10 +51,10 @@ struct Ports {
 }
 
 impl Site {
-    /// Starts version 0.1.0, without any pipeline.
+    /// Starts version 0.2.0, without any pipeline.
     fn start() -> Self {
         let setup = Setup { gateway: false, ..Setup::fleet() };
-        let servers = Servers::start_program(setup, first_program());
+        let servers = Servers::start_program(setup, previous_program());
         let ports = |name| (name, Ports { http: free_port(), https: free_port() });
         let gateways = BTreeMap::from(GATEWAYS.map(ports));
         let kept = gateways[WITH_SOCKETS];
@@ -165,6 +161,19 @@ impl Site {
         body
     }
 
+    /// Waits until each gateway answers several times in a row with `release`, for each service.
+    fn wait_until_all_serve(&self, release: u32) {
+        let expected = format!("shop@{release} ");
+        for Ports { http, .. } in self.gateways.values() {
+            self.servers.wait_until(&format!("only {expected}serves"), |_| {
+                let serves = |host: &&str| {
+                    ask(*http, host, "/").is_ok_and(|(_, page)| page.starts_with(&expected))
+                };
+                [WEB, STORE, API].repeat(6).iter().all(serves)
+            });
+        }
+    }
+
     fn status(&self) -> String {
         text(&self.client().swell(&["status"]).stdout)
     }
@@ -251,9 +260,9 @@ impl Site {
     }
 }
 
-/// Starts version 0.1.0 and backs it up. Returns while a rollout of `blog` bakes, with the
+/// Starts version 0.2.0 and backs it up. Returns while a rollout of `blog` bakes, with the
 /// repository of `shop`.
-fn first_version() -> (Site, Repo) {
+fn previous_version() -> (Site, Repo) {
     let mut site = Site::start();
     let client = site.client();
     let pipeline = Shop::create(&client);
@@ -284,38 +293,33 @@ fn first_version() -> (Site, Repo) {
     (site, shop)
 }
 
-/// Drains `target` while an old gateway routes to it, for longer than the servers wait for any
-/// silent machine.
-fn assert_old_machines_are_waited_for(site: &Site, target: &str) {
+/// Builds and deploys `version` of the shop, and rolls it back.
+fn deploy_and_roll_back(site: &Site, shop: &Repo, version: u32, holder: &str) {
     let client = site.client();
-    let processes = site.shop_processes();
-    let drain = format!("fleet drain {target} --yes");
-    for refused in [drain.as_str(), "scale shop api=2", "restart shop"] {
-        assert!(client.fails(&words(refused), 7).contains("awaits_upgrade"));
-    }
+    let rollouts = client.get("/v1/rollouts?pipeline=shop")["items"].as_array().unwrap().len();
+    shop.write("VERSION", &version.to_string()).commit("change");
+    shop.push_until_taken(&client, "shop");
+    site.assert_deployed("shop", rollouts);
+    site.wait_until_all_serve(version);
+    site.assert_keeps_data_and_secret(holder);
 
-    // The command would wait until the instances have stopped.
-    let path = format!("/v1/targets/{target}/drain");
-    let body = json!({ "allow_outage": true });
-    assert_eq!(client.request(Method::POST, &path, |request| request.json(&body)).unwrap().0, 200);
-
-    let end = Instant::now() + TARGET_GRACE.as_duration() + Duration::from_secs(20);
-    client.wait_until("every grace period is over", |_| Instant::now() > end);
-    assert_eq!(site.shop_processes(), processes);
-
-    let fleet = run(&client, "fleet ls");
-    let status = site.status();
-    let why = run(&client, "why r3");
-    println!("{fleet}\n{status}\n{why}");
-    assert_eq!(fleet.matches(" connected").count(), 3);
-    assert_eq!(fleet.matches("awaits upgrade").count(), 2);
-    assert!(status.contains("gateway-2") && status.contains("runner-1"));
-    assert!(why.contains("the upgrade of machines"));
-
-    run(&client, &format!("fleet uncordon {target}"));
+    run(&client, "rollback shop");
+    site.wait_until_all_serve(1);
+    site.assert_keeps_data_and_secret(holder);
 }
 
-fn restore_first_backup(site: &Site) {
+#[track_caller]
+fn assert_all_machines_await_their_upgrade(site: &Site) {
+    let fleet = run(&site.client(), "fleet ls");
+    assert_eq!(fleet.matches("awaits upgrade").count(), 3, "{fleet}");
+
+    let status = site.status();
+    for machine in ["gateway gateway-1", "gateway gateway-2", "target web-3", "runner runner-1"] {
+        assert!(status.contains(machine), "{machine}: {status}");
+    }
+}
+
+fn restore_previous_backup(site: &Site) {
     for server in 1..=3 {
         site.servers.empty(server);
     }
@@ -339,45 +343,38 @@ fn wait_until_shop_is_attached(site: &Site) {
 #[test]
 fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
     require_root();
-    let (mut site, shop) = first_version();
+    let (mut site, shop) = previous_version();
     let processes = site.shop_processes();
     assert_eq!(processes.len(), 5);
     let page = site.get(STORE, "/");
     let holder = TARGETS.into_iter().find(|target| page.ends_with(target)).unwrap();
-    let mut others = Vec::from_iter(TARGETS.into_iter().filter(|target| *target != holder));
-    // The first of the others is drained for a while, so it must have no single instance.
-    others.sort_by_key(|target| site.get(API, "/").ends_with(target));
 
+    // Only the servers are new. The rollout that was open ends, and others follow.
     site.upgrade_servers();
     site.get(STORE, "/rows/2");
-    site.upgrade_agent(others[0]);
-    site.upgrade_gateway(WITH_SOCKETS);
-    assert_old_machines_are_waited_for(&site, others[0]);
+    site.assert_deployed("blog", 1);
+    assert_eq!(site.shop_processes(), processes);
+    deploy_and_roll_back(&site, &shop, 2, holder);
+    assert_all_machines_await_their_upgrade(&site);
 
-    site.upgrade_agent(holder);
+    // The release that was rolled back may still be stopping.
+    site.servers.wait_until("only the first release runs", |_| site.shop_processes().len() == 5);
+    let processes = site.shop_processes();
+    site.upgrade_agent(TARGETS[0]);
+    site.upgrade_gateway(WITH_SOCKETS);
+    site.upgrade_agent(TARGETS[1]);
     site.upgrade_gateway(BALANCED);
-    site.upgrade_agent(others[1]);
+    site.upgrade_agent(TARGETS[2]);
     site.servers.stop("runner-1");
     site.servers.upgrade("runner-1");
-    site.assert_deployed("blog", 1);
     site.client().wait_until("no machine awaits its upgrade", |client| !awaits_upgrade(client));
     site.assert_servers_have_the_certificate();
     assert_eq!(site.shop_processes(), processes);
-    site.assert_keeps_data_and_secret(holder);
 
-    let client = site.client();
-    shop.write("VERSION", "second").commit("change");
-    shop.push_until_taken(&client, "shop");
-    site.assert_deployed("shop", 1);
-    client.wait_until("the new release serves", |_| site.get(STORE, "/").starts_with("shop@2"));
-    site.assert_keeps_data_and_secret(holder);
-
-    run(&client, "rollback shop");
-    client.wait_until("the old release serves", |_| site.get(STORE, "/").starts_with("shop@1"));
-    site.assert_keeps_data_and_secret(holder);
+    deploy_and_roll_back(&site, &shop, 3, holder);
     site.servers.compare_chains().unwrap();
 
-    restore_first_backup(&site);
+    restore_previous_backup(&site);
     wait_until_shop_is_attached(&site);
     assert_eq!(site.get(STORE, "/rows"), "/1/2");
     assert_eq!(site.get(WEB, "/secret"), SECRET);
@@ -387,19 +384,19 @@ fn upgrade_fails_no_request_restarts_no_instance_and_keeps_the_data() {
 }
 
 #[test]
-fn backup_of_the_first_version_is_restored_before_its_fleet_is_upgraded() {
+fn backup_of_the_previous_version_is_restored_before_its_fleet_is_upgraded() {
     require_root();
-    let mut site = first_version().0;
+    let mut site = previous_version().0;
     let processes = site.shop_processes();
 
     site.servers.install(SWELL.into());
-    restore_first_backup(&site);
+    restore_previous_backup(&site);
+    wait_until_shop_is_attached(&site);
     site.upgrade_gateway(WITH_SOCKETS);
     for target in TARGETS {
         site.upgrade_agent(target);
     }
     site.upgrade_gateway(BALANCED);
-    wait_until_shop_is_attached(&site);
 
     assert_eq!(site.shop_processes(), processes);
     assert_eq!(site.get(STORE, "/rows"), "/1");

@@ -1,12 +1,11 @@
-//! Tests what version 0.1.0 made and the new program must use again: releases that start, a
+//! Tests what version 0.2.0 made and the new program must use again: releases that start, a
 //! certificate that is renewed, and the backup that is the way back.
 
 use std::fs;
 
-use super::{assert_ends, first_program, offline, run, words};
+use super::{assert_ends, offline, previous_program, run, words};
 use crate::{
-    first_unit,
-    harness::{Client, Dev, SWELL, free_port, require_root},
+    harness::{Client, Dev, SWELL, free_port, require_root, text},
     servers::{Servers, Setup},
     services::{
         Shop,
@@ -29,12 +28,12 @@ struct Site {
 }
 
 impl Site {
-    /// Starts version 0.1.0, with its agent under the unit of that version.
-    fn first_version() -> Self {
+    /// Starts version 0.2.0.
+    fn previous_version() -> Self {
         require_root();
         let setup = Setup { servers: 1, gateway: true, ..Setup::default() };
-        let servers = Servers::start_program(setup, first_program());
-        first_unit::confine(|| servers.add_agent(1, None));
+        let servers = Servers::start_program(setup, previous_program());
+        servers.add_agent(1, None);
 
         let client = servers.at(1);
         let shop = Shop::create(&client);
@@ -132,15 +131,15 @@ impl Site {
 }
 
 #[test]
-fn releases_of_the_first_version_start_again_under_its_unit_and_under_the_new_one() {
-    let mut site = Site::first_version();
+fn releases_of_the_previous_version_start_again_after_a_crash_a_reboot_and_a_rollback() {
+    let mut site = Site::previous_version();
     site.deploy(2);
     let mut pages = site.wait_for_start(&Default::default(), 2);
 
     site.upgrade_server();
     site.upgrade_gateway("gateway");
     site.servers.stop(TARGET);
-    first_unit::confine(|| site.servers.upgrade(TARGET));
+    site.servers.upgrade(TARGET);
     site.wait_until_all_are_upgraded();
     let client = site.client();
     client.wait_until("the same instances serve", |_| site.pages() == pages);
@@ -152,7 +151,7 @@ fn releases_of_the_first_version_start_again_under_its_unit_and_under_the_new_on
     // The target reboots while the server is down.
     site.servers.stop(1);
     site.servers.kill_machine(TARGET);
-    first_unit::confine(|| site.servers.restart(TARGET));
+    site.servers.restart(TARGET);
     pages = site.wait_for_start(&pages, 2);
     site.servers.restart(1);
     site.servers.wait_ready(1);
@@ -161,49 +160,26 @@ fn releases_of_the_first_version_start_again_under_its_unit_and_under_the_new_on
     run(&client, "rollback shop");
     pages = site.wait_for_start(&pages, 1);
 
-    // The target reboots with the new unit.
-    site.servers.kill_machine(TARGET);
-    site.servers.restart(TARGET);
-    pages = site.wait_for_start(&pages, 1);
-
-    // A new release of the same image runs as that image's root, and still owns the data.
-    site.wait_until_all_are_upgraded();
+    // A new release of the same image still owns the data.
     site.deploy(3);
     site.wait_for_start(&pages, 3);
 }
 
 #[test]
 fn target_that_reboots_into_the_new_program_starts_its_releases() {
-    let mut site = Site::first_version();
+    let mut site = Site::previous_version();
     let pages = site.wait_for_start(&Default::default(), 1);
 
     site.upgrade_server();
     site.servers.kill_machine(TARGET);
-    first_unit::confine(|| site.servers.upgrade(TARGET));
+    site.servers.upgrade(TARGET);
 
-    // The gateway still runs 0.1.0, and finds the instances only on their former ports.
     site.wait_for_start(&pages, 1);
 }
 
 #[test]
-fn args_are_refused_until_an_image_of_the_first_version_is_imported_again() {
-    let mut site = Site::first_version();
-    site.upgrade_server();
-    let client = site.client();
-    let file = "[service.web]\nimage = 'nginx'\nargs = ['nginx', '-v']\n";
-    fs::write(client.folder.path().join("swell.toml"), file).unwrap();
-    let push = format!("artifact push shop out --file=swell.toml --commit={:040}", 9);
-
-    let refused = client.swell(&words(&push));
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("import the image again"), "{said}");
-    test_images::import(&client, "nginx");
-    run(&client, &push);
-}
-
-#[test]
-fn certificate_of_the_first_version_is_renewed() {
-    let mut site = Site::first_version();
+fn certificate_of_the_previous_version_is_renewed() {
+    let mut site = Site::previous_version();
     let http = free_port();
     let https = free_port();
     let gateway = format!(
@@ -227,8 +203,8 @@ fn certificate_of_the_first_version_is_renewed() {
 }
 
 #[test]
-fn backup_leads_back_to_the_first_version_without_a_failed_request() {
-    let mut site = Site::first_version();
+fn backup_leads_back_to_the_previous_version_without_a_failed_request() {
+    let mut site = Site::previous_version();
     let hosts = SERVICES.map(|(name, _)| format!("{name}.shop.production"));
     let users = Traffic::start_on_all(site.client().gateway, &hosts, 1);
     run(&site.client(), "backup keygen key");
@@ -239,12 +215,17 @@ fn backup_leads_back_to_the_first_version_without_a_failed_request() {
     site.client().wait_until("the old machines are listed", super::awaits_upgrade);
 
     site.servers.empty(1);
-    site.servers.install(first_program());
+    site.servers.install(previous_program());
     let restore = offline(&site.servers, 1, "backup restore backup --key key --yes");
     assert_ends(restore, 0, "is the only one of generation");
     site.servers.spawn(1, site.servers.server_command(1));
     site.servers.wait_ready(1);
+    site.servers.resume_access(1);
+    site.client().wait_until("the shop is attached", |client| {
+        let status = text(&client.swell(&["status", "shop"]).stdout);
+        status.contains("healthy") && !status.contains("detached")
+    });
+    assert_eq!(users.stop().failures, [""; 0]);
 
     site.deploy(2);
-    assert_eq!(users.stop().failures, [""; 0]);
 }

@@ -2,10 +2,9 @@
 
 use std::fs;
 
-use super::{assert_ends, first_program, offline, run};
+use super::{assert_ends, offline, previous_program, run};
 use crate::{
     harness::{SWELL, copy},
-    release_process::as_developer,
     servers::{Servers, Setup},
 };
 
@@ -36,7 +35,7 @@ fn kill_with_unapplied_entries(servers: &Servers, server: u64) {
 
 #[test]
 fn mixed_servers_refuse_each_other_and_a_majority_converts_despite_crashes() {
-    let mut servers = Servers::start_program(Setup::default(), first_program());
+    let mut servers = Servers::start_program(Setup::default(), previous_program());
     servers.stop(3);
     servers.upgrade(3);
     servers.wait_until("both versions say why they refuse the other", |servers| {
@@ -54,7 +53,7 @@ fn mixed_servers_refuse_each_other_and_a_majority_converts_despite_crashes() {
         servers.upgrade(1);
         assert_eq!(servers.wait_exit(1).code(), None, "{}", servers.log(1));
     }
-    assert_ends(servers.server_command(1), 1, "a version later than 0.1.0 has used this directory");
+    assert_ends(servers.server_command(1), 1, "a version later than 0.2.0 has used this directory");
 
     servers.install(SWELL.into());
     servers.inject(3, "raft::snapshot_adopted", 0);
@@ -81,7 +80,7 @@ fn mixed_servers_refuse_each_other_and_a_majority_converts_despite_crashes() {
 #[test]
 fn only_server_converts_by_itself_and_takes_in_another() {
     let setup = Setup { servers: 1, ..Setup::default() };
-    let mut servers = Servers::start_program(setup, first_program());
+    let mut servers = Servers::start_program(setup, previous_program());
     kill_with_unapplied_entries(&servers, 1);
 
     servers.install(SWELL.into());
@@ -92,9 +91,9 @@ fn only_server_converts_by_itself_and_takes_in_another() {
 }
 
 #[test]
-fn survivor_of_the_first_version_is_recovered() {
+fn survivor_of_the_previous_version_is_recovered() {
     let setup = Setup { servers: 2, ..Setup::default() };
-    let mut servers = Servers::start_program(setup, first_program());
+    let mut servers = Servers::start_program(setup, previous_program());
     kill_with_unapplied_entries(&servers, 2);
     servers.kill(1);
 
@@ -104,25 +103,4 @@ fn survivor_of_the_first_version_is_recovered() {
     servers.resume_access(2);
     assert_has(&servers, 2, &["unapplied"]);
     run(&servers.at(2), "audit verify");
-}
-
-#[test]
-fn tokens_and_operators_keep_their_rights_in_the_default_team() {
-    let setup = Setup { servers: 1, ..Setup::default() };
-    let mut servers = Servers::start_program(setup, first_program());
-    let client = servers.at(1);
-    assert_eq!(as_developer(&client, "ada", "repo create shop").0, 0);
-    assert_eq!(as_developer(&client, "olga", "pipeline create shop --repo shop").0, 0);
-    run(&client, "env create live");
-    run(&client, "env protect live --operator olga");
-
-    servers.kill(1);
-    servers.install(SWELL.into());
-    servers.upgrade(1);
-    assert_has(&servers, 1, &["shop"]);
-    let client = servers.at(1);
-    assert!(as_developer(&client, "ada", "team show default").1.contains("pipelines     shop"));
-    assert_eq!(as_developer(&client, "ada", "hold set shop -e live").0, 0);
-    assert_eq!(as_developer(&client, "ada", "hold lift shop -e live").0, 8);
-    assert_eq!(as_developer(&client, "olga", "hold lift shop -e live").0, 0);
 }

@@ -47,7 +47,7 @@ use swell_values::{
 use swell_wire::{
     desired::StateVersion,
     interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
-    protocol::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent, awaits_upgrade},
+    protocol::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
     task::messages::AssignedTask,
 };
 
@@ -88,8 +88,6 @@ struct Session<'s> {
     tasks: Vec<AssignedTask>,
     flags: SentFlags,
     addresses: SentAddresses,
-    /// Whether the agent awaits its upgrade. It is then sent only heartbeats and confirmations.
-    is_outdated: bool,
     /// The interval of the history for which the agent was last asked.
     usage_slot: u64,
 }
@@ -140,7 +138,7 @@ async fn begin<'s>(
         }
     };
 
-    let reports_known = returning.is_none() && !session.is_outdated;
+    let reports_known = returning.is_none();
     if !send(&mut link.outgoing, vec![ServerToAgent::Welcome { reports_known }]).await {
         tracing::info!(target = %name, "agent left before it was let in");
         return None;
@@ -206,26 +204,20 @@ async fn open<'s>(
     let recorded = machine_versions::record(&shared.node, Machine::Target(target), version);
     Box::pin(recorded).await.map_err(|_| busy.clone())?;
 
-    let is_outdated = awaits_upgrade(version);
-    if !is_outdated {
-        match Box::pin(survey::agent(&shared.node, target, &name, link)).await {
-            Ok(index) => shared.view.shows(index).await,
-            Err(error) => {
-                tracing::warn!(target = %name, %error, "failed to survey an agent");
-                return Err(busy);
-            }
+    match Box::pin(survey::agent(&shared.node, target, &name, link)).await {
+        Ok(index) => shared.view.shows(index).await,
+        Err(error) => {
+            tracing::warn!(target = %name, %error, "failed to survey an agent");
+            return Err(busy);
         }
     }
 
     let outbox = Arc::new(Outbox::new(shared.sessions.now()));
     let reports_known = shared.view.read().observations.hash(target) == reports_hash;
     let awaited = if reports_hash == ReportsHash::default() { 0 } else { reports_sequence };
-    let returning = (!reports_known && !is_outdated).then(|| ReturningAgent::new(awaited));
+    let returning = (!reports_known).then(|| ReturningAgent::new(awaited));
     if returning.is_some() {
         outbox.await_reports(u64::MAX);
-    } else if is_outdated {
-        // The agent is not told what it should run, so only the reports that it has are awaited.
-        outbox.await_reports(awaited);
     }
 
     let opened = shared.sessions.open(target, agent.clone(), address, Arc::clone(&outbox));
@@ -247,7 +239,6 @@ async fn open<'s>(
         tasks: Vec::new(),
         flags: SentFlags::new(),
         addresses: SentAddresses::new(targets_hash.unwrap_or_default()),
-        is_outdated,
         usage_slot: 0,
     };
     Ok((session, returning))
@@ -343,8 +334,8 @@ impl Session<'_> {
             return Err(DisconnectReason::TargetGone);
         }
 
-        let mut changes = if looks && !self.is_outdated { self.changes() } else { Vec::new() };
-        if heartbeat && !self.is_outdated {
+        let mut changes = if looks { self.changes() } else { Vec::new() };
+        if heartbeat {
             let shared = self.shared;
             changes.extend(self.changed_addresses(&shared.view.read()));
         }
@@ -373,9 +364,7 @@ impl Session<'_> {
         let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
         let usage = if heartbeat { self.usage_query() } else { None };
         let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
-        let logs = if self.is_outdated { Default::default() } else { logs };
         let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
-        let processes = if self.is_outdated { Vec::new() } else { processes };
         let processes = processes.into_iter().map(Box::new).map(ServerToAgent::ReadProcesses);
         let frames = [acknowledged, routed]
             .into_iter()
@@ -409,7 +398,7 @@ impl Session<'_> {
     fn usage_query(&mut self) -> Option<ServerToAgent> {
         let query = Intervals::current().usage_query(self.shared.node.now());
         let is_due = std::mem::replace(&mut self.usage_slot, query.slot) != query.slot;
-        (is_due && !self.is_outdated).then_some(ServerToAgent::ReadUsage(query))
+        is_due.then_some(ServerToAgent::ReadUsage(query))
     }
 
     /// Returns the servers with lower ids that also have this target connected, if any. Two agents

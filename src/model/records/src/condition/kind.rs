@@ -74,7 +74,7 @@ pub enum ConditionKind {
     CertificateFailing,
     /// Tokens of machines or administrators expire soon.
     TokensExpiring,
-    /// Machines still run version 0.1.0, and get nothing new.
+    /// Machines still run the previous version.
     AwaitsUpgrade,
     /// A rollout is paused or has failed, and does not continue until a person decides.
     NeedsDecision,

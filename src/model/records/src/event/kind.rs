@@ -80,8 +80,6 @@ names! {
     ClusterTimeConfirmed => "cluster.time-confirmed",
     /// The free space of the content store passed a water mark; `to` names the new level.
     ClusterContentLevelChanged => "cluster.content-level-changed",
-    /// The feature level was raised, so versions that lack the new level can no longer be servers.
-    ClusterFeatureLevelRaised => "cluster.feature-level-raised",
     /// A person asked that `server` become the leader.
     ClusterTransferRequested => "cluster.transfer-requested",
     /// A server joined the cluster.

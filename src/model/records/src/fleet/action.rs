@@ -161,7 +161,7 @@ pub enum FleetAction {
         /// The reports by target. A target appears once for each message that its agent sent.
         targets: Vec<TargetReports>,
     },
-    /// Records whether a machine still runs version 0.1.0. Appends no event. Proposed by the
+    /// Records whether a machine awaits its upgrade. Appends no event. Proposed by the
     /// machine's server when a session shows that this has changed.
     RecordVersion { machine: Machine, is_outdated: bool },
     /// Adds a runner, or changes the resources that it offers: `runner.registered`. Proposed by the

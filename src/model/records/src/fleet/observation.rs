@@ -88,7 +88,7 @@ impl InstanceState {
 pub struct InstanceObserved {
     pub service: ServiceName,
     pub release: ReleaseId,
-    /// The environment of its report. In reports of version 0.1.0, only instances name one.
+    /// The environment of its report.
     pub environment: EnvironmentName,
     pub ports: BTreeMap<PortName, u16>,
     pub state: InstanceState,

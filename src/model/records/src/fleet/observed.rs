@@ -22,8 +22,6 @@ use crate::{
 pub struct ObservedTargets {
     pub chunk: u32,
     pub pipeline: PipelineName,
-    #[serde(default = "EnvironmentName::unnamed")]
-    #[serde(skip_serializing_if = "EnvironmentName::is_unnamed")]
     pub environment: EnvironmentName,
     /// [`Report::release`] of each target. Targets that never reported have no value.
     pub releases: ChunkValues<Option<ReleaseId>>,

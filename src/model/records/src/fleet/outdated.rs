@@ -1,17 +1,38 @@
-//! The machines that still run version 0.1.0, and what has to wait for them. Such a machine keeps
-//! serving and gets nothing new. This module does not know what its session leaves out.
+//! The machines that still speak the previous protocol version, and so await their upgrade. They
+//! keep taking deploys. This module does not know what a release needs of them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{EnvironmentName, GatewayId, RunnerName};
+use swell_values::ids::{GatewayId, RunnerName};
 
-use super::{RegisteredGateway, cordoned_of, existing_of, lost_of, members};
+use super::{RegisteredGateway, Target, existing_of, lost_of};
 use crate::{
     build::Runner,
     tables::{Key, ReadTables, Record, Table, Tables, TablesError, key},
 };
+
+/// The most names in a [`MachineSample`].
+const NAMES_MAX: usize = 10;
+
+/// A number of machines, with the names of the first few.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MachineSample {
+    /// Each is a role and a name, such as `target web-1`.
+    pub names: Vec<String>,
+    pub count: u64,
+}
+
+impl fmt::Display for MachineSample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.names.join(", "))?;
+        match self.count.saturating_sub(self.names.len() as u64) {
+            0 => Ok(()),
+            more => write!(f, " and {more} more"),
+        }
+    }
+}
 
 /// A machine that has a session with the servers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,8 +42,8 @@ pub enum Machine {
     Runner(RunnerName),
 }
 
-/// The single record of the machines whose last session was one of version 0.1.0. It may list
-/// machines that were removed since.
+/// The single record of the machines whose last session spoke the previous protocol version. It
+/// may list machines that were removed since.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct OutdatedMachines {
     pub targets: RoaringBitmap,
@@ -53,13 +74,31 @@ impl OutdatedMachines {
         }
     }
 
+    /// Names the listed machines that are neither removed nor lost.
+    pub fn sample<T: ReadTables>(&self, tables: &T) -> Result<MachineSample, TablesError> {
+        let gateways = self.present_gateways(tables)?;
+        let targets = self.present_targets(tables)?;
+        let runners = self.present_runners(tables)?;
+        let count = targets.len() + (gateways.len() + runners.len()) as u64;
+
+        let mut names = Vec::new();
+        names.extend(gateways.iter().map(|gateway| format!("gateway {}", gateway.name)));
+        for index in targets.iter().take(NAMES_MAX) {
+            let target = tables.get::<Target>(&key(index))?;
+            names.extend(target.map(|target| format!("target {}", target.info.name)));
+        }
+        names.extend(runners.iter().map(|name| format!("runner {name}")));
+        names.truncate(NAMES_MAX);
+        Ok(MachineSample { names, count })
+    }
+
     /// The listed targets that are neither removed nor lost.
-    pub fn present_targets<T: ReadTables>(&self, tables: &T) -> Result<RoaringBitmap, TablesError> {
+    fn present_targets<T: ReadTables>(&self, tables: &T) -> Result<RoaringBitmap, TablesError> {
         Ok(existing_of(tables, &self.targets)? - lost_of(tables, &self.targets)?)
     }
 
     /// The listed gateways that are neither removed nor lost.
-    pub fn present_gateways<T: ReadTables>(
+    fn present_gateways<T: ReadTables>(
         &self,
         tables: &T,
     ) -> Result<Vec<RegisteredGateway>, TablesError> {
@@ -72,7 +111,7 @@ impl OutdatedMachines {
     }
 
     /// The listed runners that are not removed.
-    pub fn present_runners<T: ReadTables>(
+    fn present_runners<T: ReadTables>(
         &self,
         tables: &T,
     ) -> Result<BTreeSet<RunnerName>, TablesError> {
@@ -82,26 +121,6 @@ impl OutdatedMachines {
         }
         Ok(present)
     }
-}
-
-/// Whether changes to what `environment` runs have to wait for the upgrade of machines. One of its
-/// targets would not follow a change. A gateway would not, and instances of every environment stop
-/// only after all gateways have followed.
-pub fn holds_back<T: ReadTables>(
-    tables: &T,
-    environment: &EnvironmentName,
-) -> Result<bool, TablesError> {
-    let mut outdated = OutdatedMachines::load(tables)?;
-    if !outdated.present_gateways(tables)?.is_empty() {
-        return Ok(true);
-    }
-    if outdated.targets.is_empty() {
-        return Ok(false);
-    }
-
-    outdated.targets &= members(tables, environment)?;
-    let targets = outdated.present_targets(tables)?;
-    Ok(cordoned_of(tables, &targets)? != targets)
 }
 
 /// Adds `machine` to the record or takes it out, and forgets the others of its kind that are gone.

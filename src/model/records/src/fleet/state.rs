@@ -404,8 +404,6 @@ impl Record for Environment {
 pub struct PortLeases {
     pub chunk: u32,
     pub pipeline: PipelineName,
-    #[serde(default = "EnvironmentName::unnamed")]
-    #[serde(skip_serializing_if = "EnvironmentName::is_unnamed")]
     pub environment: EnvironmentName,
     pub service: ServiceName,
     pub port: PortName,

@@ -19,11 +19,6 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The lineage of work that no environment trusts.
-    pub fn unknown() -> Self {
-        Self { builds: BTreeSet::new(), admissions: Some(Admissions::new()) }
-    }
-
     /// Whether no earlier build had a part in the result.
     pub fn is_cold(&self) -> bool {
         self.admissions.is_none()

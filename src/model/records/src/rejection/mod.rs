@@ -22,6 +22,7 @@ use crate::{
     archive::ArchiveRejection,
     cluster::clock::CLOCK_CONFIRM_AFTER,
     domain::DomainRejection,
+    fleet::outdated::MachineSample,
     identity::IdentityRejection,
     lifecycle::Blocker,
     person::SignInRejection,
@@ -251,9 +252,9 @@ pub enum Rejection {
     /// Another rollout is running in the environment.
     #[error("{subject} is held by {holder}")]
     Held { subject: Subject, holder: Subject },
-    /// A target or gateway of version 0.1.0 would not follow the change.
-    #[error("machines that still run version 0.1.0 do not support this change")]
-    AwaitsUpgrade,
+    /// The release uses something that machines of the previous version do not understand.
+    #[error("{release} needs a newer version of swell on {machines}")]
+    AwaitsUpgrade { release: ReleaseId, machines: MachineSample },
     /// Another restart has not ended.
     #[error("{pipeline} is restarting in {environment} already")]
     Restarting { environment: Subject, pipeline: Subject },
@@ -415,7 +416,7 @@ impl Rejection {
             Rejection::ProtectedBranch { .. } => "protected_branch",
             Rejection::Held { .. } => "held",
             Rejection::Restarting { .. } => "restarting",
-            Rejection::AwaitsUpgrade => "awaits_upgrade",
+            Rejection::AwaitsUpgrade { .. } => "awaits_upgrade",
             Rejection::NewerRelease { .. } => "newer_release",
             Rejection::Quarantined { .. } => "quarantined",
             Rejection::Frozen(_) | Rejection::FrozenByWindow { .. } => "frozen",

@@ -87,5 +87,4 @@ pub enum Manage {
     /// Removes a server that another one replaces.
     RemoveServer(u64),
     RemoveSomeServer,
-    RaiseFeatureLevel(u32),
 }

@@ -120,6 +120,5 @@ pub enum Step {
     RenameServer,
     LeaveLoopback,
     UpgradeServers,
-    RestoreEarlierBackup,
     ReportDefect,
 }

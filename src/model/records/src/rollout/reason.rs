@@ -305,8 +305,6 @@ pub enum WaitReason {
     Blocked(BlockReason),
     /// Waits for the leader to carry out the next step.
     NextStep,
-    /// Waits for targets or gateways of version 0.1.0 to be upgraded.
-    Upgrade,
     /// Waits for this rollback to start and preempt the rollout.
     Rollback(RolloutId),
     /// Waits for a person to resume the rollout.
@@ -379,7 +377,6 @@ impl WaitReason {
             WaitReason::TaskUnknown { .. } => "task-unknown",
             WaitReason::RegionUnhealthy { .. } => "region-unhealthy",
             WaitReason::NextStep => "next-step",
-            WaitReason::Upgrade => "upgrade",
             WaitReason::Rollback(_) => "rollback",
             WaitReason::Paused { .. } => "paused",
             WaitReason::Convergence { .. } => "convergence",
@@ -402,7 +399,6 @@ impl WaitReason {
             WaitReason::Paused { .. }
             | WaitReason::Blocked(BlockReason::Approval { .. })
             | WaitReason::Blocked(BlockReason::Recheck { is_held: true, .. })
-            | WaitReason::Upgrade
             | WaitReason::TaskUnknown { .. }
             | WaitReason::RegionUnhealthy { .. }
             | WaitReason::HealthyTargetsLost { .. }

@@ -39,7 +39,6 @@ pub enum ServerAction {
     /// Records that the hash of a server's events up to `at` differs from that of the other
     /// servers, and emits `server.diverged`. Proposed by the leader.
     RecordDivergence { server: u64, at: EventSeq },
-    /// Enables the actions of `level`, and emits `cluster.feature-level-raised`. Proposed by
-    /// admins. Rejected while any member does not support the level.
+    /// Does nothing, and nobody proposes it. It exists because a Raft log of 0.2.0 may hold it.
     RaiseFeatureLevel { level: u32 },
 }

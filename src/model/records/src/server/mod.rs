@@ -7,5 +7,5 @@ mod state;
 pub use self::{
     action::ServerAction,
     rejection::ServerRejection,
-    state::{FeatureLevels, Server, ServerInfo, ServerState, Servers},
+    state::{STATE_FORMAT, Server, ServerInfo, ServerState, Servers},
 };

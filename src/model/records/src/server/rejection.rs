@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use swell_values::ids::ServerName;
 
-use super::{FeatureLevels, ServerState};
+use super::ServerState;
 
 /// Reason for which a change of the servers is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -44,15 +44,9 @@ pub enum ServerRejection {
     /// No other voter could lead.
     #[error("no other voter is healthy")]
     NoSuccessor,
-    /// A server's version does not support this feature level.
-    #[error("version {version} on server {name} supports feature level {supported}, not {level}")]
-    LevelUnsupported { name: ServerName, version: String, supported: FeatureLevels, level: u32 },
-    /// The level cannot be lowered, because state may contain data that lower levels cannot read.
-    #[error("the feature level is {0} and cannot be lowered")]
-    LevelLowered(u32),
-    /// The action needs a higher feature level than the cluster has.
-    #[error("this change needs feature level {needed}, and the cluster is at {level}")]
-    LevelTooLow { needed: u32, level: u32 },
+    /// The server runs another version than the cluster.
+    #[error("server {name} has state format {format}, and the cluster has format {needed}")]
+    OtherVersion { name: ServerName, format: u32, needed: u32 },
 }
 
 fn listed(servers: &BTreeSet<u64>) -> String {
@@ -71,9 +65,7 @@ impl ServerRejection {
             Self::LastVoter(_) => "last_voter",
             Self::MajorityAtRisk { .. } => "majority_at_risk",
             Self::CannotLead(_) | Self::NoSuccessor => "cannot_lead",
-            Self::LevelUnsupported { .. } | Self::LevelLowered(_) | Self::LevelTooLow { .. } => {
-                "feature_level"
-            }
+            Self::OtherVersion { .. } => "other_version",
         }
     }
 }

@@ -1,9 +1,6 @@
 //! The record of the cluster's servers. It describes membership, not whether a server is running.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -12,31 +9,29 @@ use utoipa::ToSchema;
 
 use crate::tables::{Key, ReadTables, Record, Table, TablesError};
 
-/// The inclusive range of feature levels at which a version of the program can run as a server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FeatureLevels {
-    pub min: u32,
-    pub max: u32,
-}
+/// The format of the state that this version reads and writes. Version 0.1.0 had format 1, and
+/// 0.2.0 had format 2. Every release that changes a rule raises it, so that its servers convert the
+/// state together.
+pub const STATE_FORMAT: u32 = 3;
 
-impl FeatureLevels {
-    /// The levels that this version supports. The state of version 0.1.0 is at level 1, until
-    /// `upgrade` converts it.
-    pub const SUPPORTED: Self = Self { min: 2, max: 2 };
+/// Encodes a format as version 0.2.0 did, which had a range in its place. Either version can then
+/// read a request to join from the other, and refuse it with the reason.
+mod as_range {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    /// Whether `level` is within the range.
-    pub fn contains(self, level: u32) -> bool {
-        (self.min..=self.max).contains(&level)
+    #[derive(Serialize, Deserialize)]
+    struct Range {
+        min: u32,
+        max: u32,
     }
-}
 
-impl fmt::Display for FeatureLevels {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.min == self.max {
-            write!(f, "{}", self.min)
-        } else {
-            write!(f, "{} to {}", self.min, self.max)
-        }
+    #[allow(clippy::trivially_copy_pass_by_ref)] // serde dictates the signature
+    pub(super) fn serialize<S: Serializer>(format: &u32, to: S) -> Result<S::Ok, S::Error> {
+        Range { min: *format, max: *format }.serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+        Ok(Range::deserialize(from)?.max)
     }
 }
 
@@ -52,7 +47,9 @@ pub struct ServerInfo {
     pub peer_address: String,
     /// The version of the program that the server runs.
     pub version: String,
-    pub feature_levels: FeatureLevels,
+    /// The [`STATE_FORMAT`] of that program.
+    #[serde(rename = "feature_levels", with = "as_range")]
+    pub format: u32,
 }
 
 /// Stage of a server's membership.
@@ -96,9 +93,10 @@ pub struct Servers {
     pub members: BTreeMap<u64, Server>,
     /// Id of the next server that joins. Ids are never reused.
     pub next_id: u64,
-    /// The cluster's feature level. No server proposes an action that needs a higher level.
-    pub feature_level: u32,
-    /// The last event that the rules of version 0.1.0 appended, if the state was converted.
+    /// The format of the whole state. It is below [`STATE_FORMAT`] until the state is converted.
+    #[serde(rename = "feature_level")]
+    pub format: u32,
+    /// The last event before the conversion to `format`, if the state was converted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub converted_after: Option<EventSeq>,
 }
@@ -108,7 +106,7 @@ impl Default for Servers {
         Self {
             members: BTreeMap::new(),
             next_id: Self::FOUNDER,
-            feature_level: FeatureLevels::SUPPORTED.min,
+            format: STATE_FORMAT,
             converted_after: None,
         }
     }

@@ -134,7 +134,7 @@ pub enum Table {
     ObservedTargets,
     Runners,
     Gateways,
-    /// The record of the machines that still run version 0.1.0.
+    /// The record of the machines that await their upgrade.
     OutdatedMachines,
     /// Actors that keep failing, by subject.
     ActorFailures,
@@ -257,15 +257,9 @@ impl Key {
         self
     }
 
-    /// Returns this key with the pipeline and the environment appended. A record of version 0.1.0
-    /// has no environment in its key until it is converted.
+    /// Returns this key with the pipeline and the environment appended.
     pub fn then_deployment(self, deployment: &DeploymentId) -> Self {
-        let key = self.then(deployment.pipeline.as_str());
-        if deployment.environment.is_unnamed() {
-            key
-        } else {
-            key.then(deployment.environment.as_str())
-        }
+        self.then(deployment.pipeline.as_str()).then(deployment.environment.as_str())
     }
 }
 

@@ -136,7 +136,6 @@ fn dispatch<T: Tables>(
     context: &mut Context<'_, T>,
     action: &Action,
 ) -> Result<Subject, RuleError> {
-    crate::upgrade::refusals::check(context.tables, action)?;
     crate::accessory::refusals::check_action(action)?;
     check_dependents(context.tables, action)?;
     crate::detachment::rules::check_action(context.tables, action)?;

@@ -69,7 +69,7 @@ pub enum Cause {
         info: ServerInfo,
         problem: ServerProblem,
     },
-    /// The names of some of the machines that run version 0.1.0.
+    /// The names of some of the machines that await their upgrade.
     AwaitsUpgrade(Vec<String>),
     SnapshotDamaged,
     StoreFull,

@@ -9,7 +9,10 @@ use swell_records::{
     certificate::HostCertificate,
     cluster::{Cluster, Level, actor_failure::ActorFailure},
     condition::ConditionKind,
-    fleet::{RegisteredGateway, connected, cordoned_of, existing_of, outdated::OutdatedMachines},
+    fleet::{
+        RegisteredGateway, connected, cordoned_of, existing_of,
+        outdated::{MachineSample, OutdatedMachines},
+    },
     health::TargetHealth,
     repository::Bundle,
     restore::Restore,
@@ -180,22 +183,8 @@ fn of_gateways<T: ReadTables>(tables: &T) -> Result<Vec<Finding>, TablesError> {
     Ok(away.difference(&present).map(lost).collect())
 }
 
-/// Gateways are named first, because each of them holds back every environment.
 fn of_outdated_machines<T: ReadTables>(tables: &T) -> Result<Option<Finding>, TablesError> {
-    const NAMES_MAX: usize = 10;
-
-    let outdated = OutdatedMachines::load(tables)?;
-    let gateways = outdated.present_gateways(tables)?;
-    let targets = TargetSample::of(tables, &outdated.present_targets(tables)?)?;
-    let runners = outdated.present_runners(tables)?;
-    let count = targets.count + (gateways.len() + runners.len()) as u64;
-
-    let mut names = Vec::new();
-    names.extend(gateways.iter().map(|gateway| format!("gateway {}", gateway.name)));
-    names.extend(targets.names.iter().map(|name| format!("target {name}")));
-    names.extend(runners.iter().map(|name| format!("runner {name}")));
-    names.truncate(NAMES_MAX);
-
+    let MachineSample { names, count } = OutdatedMachines::load(tables)?.sample(tables)?;
     let finding = Finding::of_cluster(ConditionKind::AwaitsUpgrade, Cause::AwaitsUpgrade(names));
     Ok((count > 0).then_some(Finding { count, ..finding }))
 }

@@ -3,8 +3,7 @@
 use swell_records::{
     domain::Maintenance,
     event::{DataKey, EventKind},
-    fleet::outdated::OutdatedMachines,
-    rejection::{Rejection, RuleError},
+    rejection::RuleError,
     tables::{ReadTables, Record as _, Scan, Tables, TablesError},
 };
 use swell_values::{ids::DeploymentId, subject::Subject};
@@ -25,10 +24,6 @@ pub(super) fn start<T: Tables>(
     if !context.deployment(&deployment.environment, &deployment.pipeline)?.is_detached() {
         context.environment(&deployment.environment)?;
         context.pipeline(&deployment.pipeline)?;
-    }
-    // A gateway of version 0.1.0 would keep sending users to the service.
-    if !OutdatedMachines::load(context.tables)?.present_gateways(context.tables)?.is_empty() {
-        return Err(Rejection::AwaitsUpgrade.into());
     }
 
     let message = message.unwrap_or(DEFAULT_MESSAGE);

@@ -30,7 +30,6 @@ use super::{
     drains,
     instance_events::InstanceEvents,
     join_apply::{enter_environments, join},
-    pipeline_reports::by_deployment,
     runner_apply,
     target_steps::{by_address, change_lost, forget_reports, lease_ports},
 };
@@ -303,8 +302,8 @@ fn report<T: Tables>(
     for TargetReports { target, origin, reports } in
         targets.iter().filter(|target| known.contains(target.target))
     {
-        for report in by_deployment(context.tables, *target, reports)? {
-            if removed.contains(&report.pipeline) {
+        for report in reports {
+            if removed.contains(&report.pipeline) || report.environment.is_unnamed() {
                 continue;
             }
             let known: Option<Observation> =
@@ -317,7 +316,7 @@ fn report<T: Tables>(
 
             let observation = Observation {
                 target: *target,
-                report: report.bounded(),
+                report: report.clone().bounded(),
                 origin: origin.clone(),
                 at: context.at,
             };

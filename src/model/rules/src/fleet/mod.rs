@@ -7,7 +7,6 @@ mod environment_changes;
 mod instance_events;
 mod join_apply;
 pub mod map;
-pub(crate) mod pipeline_reports;
 mod returning;
 pub(crate) mod runner_apply;
 mod target_steps;

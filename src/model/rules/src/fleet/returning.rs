@@ -9,7 +9,7 @@ use swell_records::{
     },
     tables::{ReadTables, TablesError},
 };
-use swell_values::ids::{AgentId, DeploymentId, EnvironmentName};
+use swell_values::ids::{AgentId, DeploymentId};
 
 /// A reconnected agent whose latest reports are not all in state yet. The agent or its machine may
 /// have restarted, so the stored reports say nothing about the current health of its instances. No
@@ -44,14 +44,8 @@ impl ReturningAgent {
     /// `deployments` holds the deployments that the target should run, and those whose rollouts
     /// wait for its answer. An agent reports on each of them, but may not know about any others.
     pub fn sufficient(&self, deployments: &BTreeSet<DeploymentId>) -> Option<u64> {
-        let is_complete = deployments.iter().all(|deployment| self.has_reported(deployment));
+        let is_complete = deployments.is_subset(&self.reported);
         (self.last >= self.awaited && is_complete).then_some(self.last)
-    }
-
-    /// An agent of version 0.1.0 reports on a pipeline without naming an environment.
-    fn has_reported(&self, deployment: &DeploymentId) -> bool {
-        let unnamed = DeploymentId::new(&deployment.pipeline, &EnvironmentName::unnamed());
-        self.reported.contains(deployment) || self.reported.contains(&unnamed)
     }
 
     /// The deployments that the agent has reported on since it reconnected.
@@ -74,7 +68,7 @@ impl ReturningAgent {
         let mut reports = Vec::new();
         for deployment in running_on(tables, target)?
             .into_iter()
-            .filter(|deployment| !self.has_reported(deployment))
+            .filter(|deployment| !self.reported.contains(deployment))
         {
             let known: Option<Observation> = tables.get(&observation_key(&deployment, target))?;
             if known.is_some_and(|known| known.origin.agent != *agent) {

@@ -4,10 +4,7 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    fleet::{
-        Environment, by_zone, connected_of, cordoned_of, lost_of, members,
-        outdated::OutdatedMachines, selected,
-    },
+    fleet::{Environment, by_zone, connected_of, cordoned_of, lost_of, members, selected},
     tables::{ReadTables, TablesError, key},
 };
 use swell_values::ids::EnvironmentName;
@@ -20,8 +17,6 @@ pub(super) struct Pool {
     pub connected: RoaringBitmap,
     pub cordoned: RoaringBitmap,
     pub lost: RoaringBitmap,
-    /// The targets whose agents get nothing new until they are upgraded.
-    outdated: RoaringBitmap,
     pub zones: Vec<RoaringBitmap>,
 }
 
@@ -37,7 +32,6 @@ impl Pool {
             connected: connected_of(tables, &members)?,
             cordoned: cordoned_of(tables, &members)?,
             lost: lost_of(tables, &members)?,
-            outdated: OutdatedMachines::load(tables)?.targets,
             zones: by_zone(tables, &members)?.into_values().collect(),
             members,
         })
@@ -55,7 +49,7 @@ impl Pool {
 
     /// Those of `targets` that can start a further instance now.
     pub fn ready(&self, targets: &RoaringBitmap) -> RoaringBitmap {
-        (targets & &self.connected) - &self.cordoned - &self.outdated
+        (targets & &self.connected) - &self.cordoned
     }
 }
 

@@ -13,7 +13,6 @@ use swell_records::{
         observation::{
             InstanceObserved, InstanceState, Observation, Progress, Report, observation_key,
         },
-        outdated::OutdatedMachines,
     },
     release::{Release, release_key},
     rollout::Deployment,
@@ -81,8 +80,7 @@ impl UnhealthySince {
         }
 
         let mut releases = BTreeMap::new();
-        let upgraded = members - OutdatedMachines::load(tables)?.targets;
-        for target in suspects(tables, deployment, &upgraded)? {
+        for target in suspects(tables, deployment, members)? {
             let observation: Option<Observation> =
                 tables.get(&observation_key(&deployment.id(), target))?;
             let Some(Observation { report, .. }) = observation else { continue };

@@ -10,10 +10,7 @@ use swell_records::{
 };
 use swell_values::subject::Subject;
 
-use super::{
-    feature_level::check_program,
-    majority::{check_absence, check_removal},
-};
+use super::majority::{check_absence, check_removal};
 use crate::context::{Context, Draft, invalid};
 
 /// Maximum number of members: seven, plus two that are joining as replacements.
@@ -80,18 +77,7 @@ pub(crate) fn apply<T: Tables>(
                 event(context, *server, EventKind::ServerDiverged).data(DataKey::UpTo, at);
             }
         }
-        ServerAction::RaiseFeatureLevel { level } => {
-            let before = std::mem::replace(&mut servers.feature_level, *level);
-            if *level < before {
-                return Err(ServerRejection::LevelLowered(before).into());
-            }
-            servers.members.values().try_for_each(|server| check_program(&server.info, *level))?;
-            if *level > before {
-                context
-                    .event(Subject::Cluster, EventKind::ClusterFeatureLevelRaised)
-                    .moved(before, level);
-            }
-        }
+        ServerAction::RaiseFeatureLevel { .. } => {}
     }
     context.tables.put(&servers)?;
     Ok(Subject::Cluster)
@@ -131,7 +117,7 @@ fn found<T: Tables>(
         return Err(ServerRejection::Unknown(server.to_string()).into());
     }
     if servers.members.is_empty() {
-        servers.feature_level = info.feature_levels.max;
+        servers.format = info.format;
     }
     let others: Vec<u64> =
         servers.members.keys().copied().filter(|other| *other != server).collect();
@@ -197,13 +183,12 @@ fn member_in(
     }
 }
 
-fn settings(info: &ServerInfo) -> [(&'static str, String); 5] {
+fn settings(info: &ServerInfo) -> [(&'static str, String); 4] {
     [
         ("name", info.name.to_string()),
         ("api_address", info.api_address.clone()),
         ("peer_address", info.peer_address.clone()),
         ("version", info.version.clone()),
-        ("feature_levels", info.feature_levels.to_string()),
     ]
 }
 
@@ -234,7 +219,13 @@ fn check_info(servers: &Servers, server: u64, info: &ServerInfo) -> Result<(), R
             return Err(ServerRejection::Taken { value: value.to_owned(), holder: *holder }.into());
         }
     }
-    Ok(check_program(info, servers.feature_level)?)
+
+    if info.format != servers.format {
+        let name = info.name.clone();
+        let needed = servers.format;
+        return Err(ServerRejection::OtherVersion { name, format: info.format, needed }.into());
+    }
+    Ok(())
 }
 
 fn is_address(address: &str) -> bool {

@@ -3,7 +3,6 @@
 
 pub(crate) mod apply;
 pub mod decide;
-pub mod feature_level;
 pub mod health;
 pub mod majority;
 #[cfg(test)]

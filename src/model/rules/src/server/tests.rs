@@ -11,14 +11,13 @@ use swell_records::{
     cluster::Cluster,
     event::EventKind,
     rejection::RuleError,
-    server::{FeatureLevels, ServerAction, ServerInfo, ServerRejection, ServerState, Servers},
+    server::{ServerAction, ServerInfo, ServerRejection, ServerState, Servers},
 };
 use swell_values::{digest::Digest, event_seq::EventSeq, testing::name};
 
 use super::{
     apply::admit,
     decide::{MembershipStep, RaftMembers, needs_health, next_step},
-    feature_level::{check_action, check_needed},
     health::{ServerProblem, ServerReport, Survey, diverged},
     majority::successor,
 };
@@ -104,10 +103,7 @@ fn joiner_that_does_not_fit_is_refused() {
             ServerInfo { peer_address: "127.0.0.1:7401".into(), ..server_info(3) },
             "unreachable_address",
         ),
-        (
-            ServerInfo { feature_levels: FeatureLevels { min: 7, max: 8 }, ..server_info(3) },
-            "feature_level",
-        ),
+        (ServerInfo { format: 2, ..server_info(3) }, "other_version"),
     ] {
         assert_eq!(join(&mut world, &info), Err(code), "{info:?}");
     }
@@ -183,50 +179,6 @@ fn leader_asks_for_health_only_while_a_member_is_no_voter_or_it_has_diverged_its
     assert_eq!(by_leader(&world), [false, true]);
     join(&mut world, &server_info(4)).unwrap();
     assert_eq!(by_leader(&world), [true, true]);
-}
-
-#[test]
-fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
-    let mut world = with_voters(2);
-    let level = FeatureLevels::SUPPORTED.max + 1;
-    for server in [1, 2] {
-        assert_eq!(world.refused(ServerAction::RaiseFeatureLevel { level }), "feature_level");
-        let info = ServerInfo {
-            feature_levels: FeatureLevels { min: 1, max: level },
-            ..server_info(server)
-        };
-        assert_eq!(world.ok(ServerAction::Announce { server, info: info.into() }).events.len(), 1);
-    }
-
-    assert!(check_needed(level, || servers(&world).feature_level).is_err());
-    assert_eq!(
-        event_kinds(&mut world, ServerAction::RaiseFeatureLevel { level }),
-        [EventKind::ClusterFeatureLevelRaised]
-    );
-    assert!(event_kinds(&mut world, ServerAction::RaiseFeatureLevel { level }).is_empty());
-    assert!(check_needed(level, || servers(&world).feature_level).is_ok());
-    assert_eq!(
-        world.refused(ServerAction::RaiseFeatureLevel { level: level - 1 }),
-        "feature_level"
-    );
-    assert_eq!(
-        world.refused(ServerAction::Announce { server: 1, info: server_info(1).into() }),
-        "feature_level"
-    );
-    assert_eq!(join(&mut world, &server_info(3)), Err("feature_level"));
-}
-
-#[test]
-fn action_that_every_cluster_allows_is_checked_without_reading_state() {
-    assert_eq!(
-        check_action(&ServerAction::Promote { server: 1 }.into(), || panic!("the level was read")),
-        Ok(())
-    );
-}
-
-#[test]
-fn supported_feature_levels_are_shown_as_one_number_or_as_a_range() {
-    assert_eq!([2, 4].map(|max| FeatureLevels { min: 2, max }.to_string()), ["2", "2 to 4"]);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use roaring::RoaringBitmap;
 use swell_pipeline_file::Task;
 use swell_records::{
-    fleet::{Target, connected_of, cordoned_of, lost_of, members, outdated::OutdatedMachines},
+    fleet::{Target, connected_of, cordoned_of, lost_of, members},
     gate::Gate,
     release::{Release, release_key},
     rollout::{Deployment, Rollout, TargetSample},
@@ -187,7 +187,7 @@ pub(super) fn targets_of_task<T: ReadTables>(
 fn choose_target<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<u32>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(&run.release))? else { return Ok(None) };
     let placed = targets_of_task(tables, &release, &run.environment, &run.settings)?;
-    let mut eligible = connected_of(tables, &placed)? - OutdatedMachines::load(tables)?.targets;
+    let mut eligible = connected_of(tables, &placed)?;
     if !matches!(run.trigger, Trigger::Manual { target: Some(_), .. })
         && let Some(oldest) = oldest_data(tables, &release, run)?
     {

@@ -36,7 +36,7 @@ fn history(world: &World) -> TaskHistory {
 }
 
 #[test]
-fn task_avoids_a_target_that_awaits_its_upgrade() {
+fn task_runs_on_a_target_that_awaits_its_upgrade() {
     let (mut world, file) = world("", "");
     let id = deploy(&mut world, 1, &file).0;
     world.drive(id);
@@ -53,7 +53,7 @@ fn task_avoids_a_target_that_awaits_its_upgrade() {
         target: None,
         input: Default::default(),
     });
-    assert_eq!(world.runs()[0].target_index(), Some(1));
+    assert_eq!(world.runs()[0].target_index(), Some(0));
 }
 
 #[test]

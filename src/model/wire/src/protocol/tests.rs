@@ -15,7 +15,7 @@ use crate::{
 
 /// Each line has a protocol version, a message such as `AgentToServer::Hello`, and a frame of that
 /// message in hexadecimal. Never change the lines of a released version. Delete them when servers
-/// no longer accept that version. Version 11 lacks the messages that its machines are not sent.
+/// no longer accept that version.
 const FRAMES: &str = include_str!("frames.txt");
 
 /// Decodes a frame and encodes the message again.

@@ -70,7 +70,7 @@ fn fill_protection(world: &mut World) {
     edit(world, |release: &mut Release| {
         release.uploaded_by = Some(statement().by);
         release.reconfigured_by = vec![statement().by];
-        release.lineage = Lineage::unknown();
+        release.lineage = Lineage { admissions: Some(Default::default()), ..Lineage::default() };
     });
     edit(world, |cache: &mut SavedCache| cache.admissions = [(name("production"), 7)].into());
 }

@@ -112,8 +112,6 @@ pub(super) fn server(rejection: &ServerRejection) -> Vec<Remedy> {
         Loopback { .. } => remedies![Step::LeaveLoopback],
         LastVoter(_) => remedies![Manage::JoinServer],
         MajorityAtRisk { .. } => remedies![Step::ReconnectServers, Repeat::ForceServerRemoval],
-        LevelUnsupported { .. } => remedies![Step::UpgradeServers],
-        LevelLowered(_) => remedies![Step::RestoreEarlierBackup],
-        LevelTooLow { needed, .. } => remedies![Manage::RaiseFeatureLevel(*needed)],
+        OtherVersion { .. } => remedies![Step::UpgradeServers],
     }
 }

@@ -94,7 +94,7 @@ impl Rejection {
                 remedies![Wait::Rollout(*rollout), Remedy::Abort(*rollout)]
             }
             Self::Restarting { .. } => remedies![Wait::Restart],
-            Self::AwaitsUpgrade => remedies![Step::UpgradeMachines],
+            Self::AwaitsUpgrade { .. } => remedies![Step::UpgradeMachines],
             Self::Quarantined {
                 release, environment: Subject::Environment(environment), ..
             } => past_quarantine(environment, release),

@@ -11,7 +11,7 @@ mod tasks;
 use roaring::RoaringBitmap;
 use swell_records::{
     command::Action,
-    fleet::{Environment, ObservedSets, TARGET_GRACE, connected, lost_of, members, outdated},
+    fleet::{Environment, ObservedSets, TARGET_GRACE, connected, lost_of, members},
     protection::ProtectionAction,
     rejection::RuleError,
     release::{Release, release_key},
@@ -121,10 +121,6 @@ pub fn next<T: ReadTables>(
     rollout: &Rollout,
     seen: &Conditions,
 ) -> Result<Next, TablesError> {
-    if awaits_upgrade(tables, rollout)? {
-        return Ok(Next::wait(WaitReason::Upgrade));
-    }
-
     match rollout.state {
         RolloutState::Blocked => match &seen.blocked {
             Some(blocked) => Ok(Next::wait(WaitReason::Blocked(blocked.clone()))),
@@ -156,15 +152,6 @@ fn before_start<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Next
         }
         Err(RuleError::Tables(error)) => return Err(error),
     })
-}
-
-/// Whether `rollout` stands still until machines are upgraded. Its time does not run meanwhile, and
-/// nothing is judged.
-pub fn awaits_upgrade<T: ReadTables>(
-    tables: &T,
-    rollout: &RolloutHead,
-) -> Result<bool, TablesError> {
-    Ok(!rollout.state.is_end() && outdated::holds_back(tables, &rollout.environment)?)
 }
 
 fn going_forward<T: ReadTables>(
