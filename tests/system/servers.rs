@@ -73,8 +73,8 @@ impl Setup {
         Self { runners: 1, agents: 3, gateway: true, ..Self::default() }
     }
 
-    /// Makes the grace periods of conditions, targets and gateways a third as long. A target is then
-    /// lost after 20 seconds, which still outlasts a restart on a busy machine.
+    /// Makes the grace periods of conditions, targets and gateways a third as long. A target is
+    /// then lost after 20 seconds, which still outlasts a restart on a busy machine.
     pub fn with_short_graces(mut self) -> Self {
         self.env.push(("SWELL_POLICY_SPEED", "3".to_owned()));
         self

@@ -1,9 +1,9 @@
 //! Removes a test's cluster, also when the test runner ends a test that takes too long.
 //!
 //! The test runner sends SIGTERM to the test's process group. By default the test would die without
-//! dropping anything, and its containers, which have left that group, would run forever. So the test
-//! catches the signal. Its next wait then panics, which prints the logs and drops the cluster. A
-//! test that is stuck elsewhere never gets there, so a watchdog removes what is left.
+//! dropping anything, and its containers, which have left that group, would run forever. So the
+//! test catches the signal. Its next wait then panics, which prints the logs and drops the cluster.
+//! A test that is stuck elsewhere never gets there, so a watchdog removes what is left.
 
 use std::{
     ffi::c_int,

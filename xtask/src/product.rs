@@ -49,8 +49,8 @@ pub fn build_for_users() -> Result<PathBuf> {
 
 fn build(selection: &str) -> Result<PathBuf> {
     // With an example among the targets, dependencies get the features that the dev-dependencies of
-    // all packages ask for, so the tests do not compile them again. This example is small, and needs
-    // no crate that the program does not.
+    // all packages ask for, so the tests do not compile them again. This example is small, and
+    // needs no crate that the program does not.
     steps::run(&mut steps::cargo(&format!("build {selection} --bin swell --example judge"))?)?;
     program()
 }

@@ -100,7 +100,8 @@ fn run_part(part: &Part, steps: &mut Steps) -> Result<()> {
         }
         Work::Rest => {
             steps.step("build", || build_tests(part, &rocksdb))?;
-            // This runs rustdoc on every crate, and our doc comments rarely have an example in Rust.
+            // This runs rustdoc on every crate, and our doc comments rarely have an example in
+            // Rust.
             steps.step("examples in documentation", || {
                 steps::run(&mut steps::cargo_without_ccache(&format!("test {SELECTION} --doc"))?)
             })?;
