@@ -27,8 +27,8 @@ use crate::{
     },
     rollouts::{
         attachments::AttachmentsTask, calendar::CalendarTask,
-        failing_requests::FailingRequestsTask, instances::InstancesTask, new_errors::NewErrorsTask,
-        rollout::RolloutReconciler, watch::WatchTask,
+        failing_requests::FailingRequestsTask, instances::InstancesReconciler,
+        new_errors::NewErrorsTask, rollout::RolloutReconciler, watch::WatchTask,
     },
 };
 use swell_values::{
@@ -148,8 +148,7 @@ impl Controller {
                 reconciler::spawn(Periodic::new(WatchTask::default()), context, supervisor).await
             }
             Controller::Instances => {
-                reconciler::spawn(Periodic::new(InstancesTask::default()), context, supervisor)
-                    .await
+                reconciler::spawn(InstancesReconciler::new(), context, supervisor).await
             }
             Controller::NewErrors => {
                 reconciler::spawn(Periodic::new(NewErrorsTask::default()), context, supervisor)

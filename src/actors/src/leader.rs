@@ -35,7 +35,7 @@ use swell_records::{
     command::ClusterAction,
     pipeline::Pipeline,
     rejection::Rejection,
-    rollout::{DeploymentByPipeline, OpenRollout},
+    rollout::OpenRollout,
     tables::{ReadTables, Scan, TablesError},
     trigger::Trigger,
 };
@@ -79,6 +79,7 @@ impl Inbox {
         let Affected {
             scheduler,
             cleanup,
+            instances,
             servers,
             pipelines,
             crons,
@@ -92,6 +93,7 @@ impl Inbox {
         let was_empty = waiting.is_empty();
         waiting.extend(scheduler.then_some((Controller::Scheduler, true)));
         waiting.extend(cleanup.then_some((Controller::Cleanup, true)));
+        waiting.extend(instances.then_some((Controller::Instances, true)));
         waiting.extend(servers.then_some((Controller::Membership, true)));
         waiting.extend(pipelines.into_iter().map(|name| (Controller::Pipeline(name), true)));
         waiting.extend(crons.into_iter().map(|name| (Controller::Cron(name), true)));
@@ -437,13 +439,6 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         }
         controllers.push(Controller::Pipeline(pipeline.name));
     })?;
-    view.for_each(Scan::all(), |place: DeploymentByPipeline| {
-        if place.pipeline.is_accessory() {
-            controllers.push(Controller::Pipeline(place.pipeline));
-        }
-    })?;
-    // An accessory has one actor for all of its environments.
-    controllers.dedup();
     view.for_each(Scan::all(), |trigger: Trigger| {
         controllers.extend(Controller::of_trigger(trigger.pipeline))
     })?;

@@ -36,11 +36,11 @@
 //!    ├─ Watch             looks into failures that rise after a switch or a flag's change
 //!    ├─ Calendar          advances freeze windows, queues scheduled tasks, assigns runs to targets
 //!    ├─ Attachments       attaches the deployments that a restore found unchanged
-//!    ├─ Instances         moves the instances of lost targets, and replaces unhealthy ones
+//!    ├─ Instances         restarts, moves, heals and stops instances outside rollouts
 //!    ├─ Certificates      orders and renews the certificates of hosts
 //!    ├─ Conditions        records what has been wrong for a while, and when it is over
 //!    ├─ Notifier × n      delivers notifications to one receiver
-//!    ├─ Pipeline × n      handles pushes, targets that missed a rollout, and warm releases
+//!    ├─ Pipeline × n      handles pushes
 //!    ├─ Cron × n          requests the scheduled builds of a pipeline
 //!    ├─ Trigger × n       checks a pipeline's remote repository for changes
 //!    ├─ Statuses × n      sends a pipeline's commit statuses to its forge

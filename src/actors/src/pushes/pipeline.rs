@@ -1,6 +1,5 @@
-//! The actor of one pipeline. It considers each push to the pipeline's repository, proposes the
-//! next steps for stragglers, and stops warm releases. `rules::push` decides which pushes
-//! are built.
+//! The actor of one pipeline. It considers each push to the pipeline's repository. `rules::push`
+//! decides which pushes are built.
 
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ use crate::{
         leader_context::LeaderContext,
         reconciler::{ReconcileError, Reconciler, Requeue},
     },
-    rollouts::stragglers::{NextSteps, Stragglers},
 };
 use swell_projections::moved_refs::MovedSince;
 use swell_records::{
@@ -25,20 +23,13 @@ use swell_records::{
 };
 use swell_rules::{
     push::{MovedRef, moved_refs},
-    rollout::next_warm_stop,
     tags::{predates, tag_name},
 };
-use swell_values::{
-    ids::{PipelineName, RepositoryName},
-    units::Timestamp,
-};
+use swell_values::ids::{PipelineName, RepositoryName};
 use swell_wire::interfaces::ProposeError;
 
 /// Delay before a push that could not be read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// Interval between steps of stragglers, while more are expected.
-const STRAGGLERS_EVERY: Duration = Duration::from_secs(1);
 
 /// The revisions of a pipeline and of its hosted repository. While both are unchanged, no branch
 /// has moved or been forgotten.
@@ -51,7 +42,6 @@ struct Revisions {
 /// Reconciles one pipeline.
 pub(crate) struct PipelineReconciler {
     name: PipelineName,
-    stragglers: Stragglers,
     /// The revisions at which every branch had been considered.
     considered: Option<Revisions>,
     steps: PushSteps,
@@ -64,7 +54,6 @@ impl PipelineReconciler {
     pub fn new(name: PipelineName) -> Self {
         Self {
             name,
-            stragglers: Stragglers::default(),
             considered: None,
             steps: PushSteps::default(),
             tag_steps: TagSteps::default(),
@@ -190,8 +179,7 @@ impl PipelineReconciler {
     }
 
     /// If a push was refused because too many builds are open, treats it as one to consider again
-    /// later. The actor must not fail in that case, because a restart would forget how long
-    /// stragglers have waited.
+    /// later. That is no failure of the actor.
     fn unless_full(
         &mut self,
         considered: Result<bool, ReconcileError>,
@@ -219,36 +207,11 @@ impl Reconciler for PipelineReconciler {
     }
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
-        let owner = self.name.owner();
-        let pipeline: Option<Pipeline> = context.node.view().get(&key(owner.as_str()))?;
+        let pipeline: Option<Pipeline> = context.node.view().get(&key(self.name.as_str()))?;
         let Some(pipeline) = pipeline else { return Ok(Requeue::Done) };
-        // A failure to read pushes must not delay the stragglers' steps.
-        let considered = if self.name.is_accessory() {
-            Ok(true)
-        } else {
-            let considered = self.consider_moved(context, &pipeline).await;
-            self.unless_full(considered)
-        };
-        let NextSteps { actions, is_more_expected } =
-            self.stragglers.next(&context.node.view(), &self.name)?;
-        for action in actions {
-            context.propose(Self::NAME, action).await?;
-        }
-
-        let mut warm_for = None;
-        if let Some((at, stop)) = next_warm_stop(&context.node.view(), &self.name)? {
-            let left = at.since(Timestamp(swell_system::clock::unix_ms())).as_duration();
-            if left.is_zero() {
-                context.propose(Self::NAME, stop).await?;
-            }
-            warm_for = Some(left);
-        }
-
-        Ok(match considered? {
-            _ if is_more_expected => Requeue::After(STRAGGLERS_EVERY),
-            true => warm_for.map_or(Requeue::OnChange, Requeue::After),
-            false => Requeue::After(RETRY_AFTER),
-        })
+        let considered = self.consider_moved(context, &pipeline).await;
+        let is_done = self.unless_full(considered)?;
+        Ok(if is_done { Requeue::OnChange } else { Requeue::After(RETRY_AFTER) })
     }
 }
 

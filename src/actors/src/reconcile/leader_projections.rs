@@ -18,7 +18,7 @@ use swell_records::{
     rollout::{Deployment, deployment_key},
     tables::{KeyPart, ReadTables, Scan, Table, TablesError},
 };
-use swell_rules::rollout::decide::ChangedInputs;
+use swell_rules::{reconcile::has_steps, rollout::decide::ChangedInputs};
 use swell_values::{
     ids::{BuildId, DeploymentId, PipelineName, RolloutId},
     subject::Subject,
@@ -29,6 +29,7 @@ use swell_values::{
 pub(crate) struct Affected {
     pub scheduler: bool,
     pub cleanup: bool,
+    pub instances: bool,
     pub servers: bool,
     /// Targets that connected, disconnected, were lost or found again.
     pub presence: RoaringBitmap,
@@ -51,6 +52,8 @@ pub(crate) struct LeaderProjections {
     pub moved_refs: MovedRefs,
     /// The deployments whose release or flags are being watched.
     pub watched: BTreeSet<DeploymentId>,
+    /// The deployments that changed and may have a step due. The actor of instances takes them.
+    pub changed_deployments: BTreeSet<DeploymentId>,
     /// The pipelines of each repository, with the path of their pipeline file.
     pipelines: BTreeMap<Source, BTreeMap<PipelineName, String>>,
 }
@@ -64,6 +67,7 @@ impl LeaderProjections {
             presence: Presence::from_tables(tables)?,
             moved_refs: MovedRefs::from_tables(tables)?,
             watched: BTreeSet::new(),
+            changed_deployments: BTreeSet::new(),
             pipelines: BTreeMap::new(),
         };
         tables.for_each(Scan::all(), |pipeline: Pipeline| projections.add_pipeline(&pipeline))?;
@@ -142,13 +146,9 @@ impl LeaderProjections {
             Change::Rollout(rollout) => {
                 affected.rollouts.insert(rollout.id, !rollout.state.is_end());
             }
-            Change::Deployment(deployment)
-                if deployment.pipeline.is_accessory()
-                    || deployment.is_catching_up()
-                    || deployment.open_restart().is_some()
-                    || deployment.warm_until().is_some() =>
-            {
-                affected.pipelines.insert(deployment.pipeline.clone());
+            Change::Deployment(deployment) if has_steps(deployment) => {
+                self.changed_deployments.insert(deployment.id());
+                affected.instances = true;
             }
             _ => {}
         }

@@ -6,5 +6,4 @@ pub mod failing_requests;
 pub mod instances;
 pub mod new_errors;
 pub mod rollout;
-pub mod stragglers;
 pub mod watch;

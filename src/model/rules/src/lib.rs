@@ -15,6 +15,8 @@
 //! - `copies`: releases with the same content
 //! - `accessory`: how accessories differ from their definitions, and when a deploy waits for them
 //! - `assignment`: what each target should run
+//! - `precedence`, `availability`: which activity of a deployment may go on, and which of its
+//!   targets count as unavailable
 //! - `branches`, `push`: the refs of a pipeline, and which pushes are built
 //! - `data_at_risk`: the database files that instances would lose, and what is refused for them
 //! - `detachment`: the deployments that a restored cluster leaves alone
@@ -29,6 +31,7 @@ pub mod apply;
 pub mod archive;
 pub mod assignment;
 pub mod authorization;
+pub mod availability;
 mod branches;
 pub mod build;
 pub mod certificate;
@@ -59,9 +62,11 @@ pub mod pipeline;
 pub mod placement;
 pub mod policy;
 pub mod port_leases;
+mod precedence;
 mod promql;
 pub mod protection;
 pub mod push;
+pub mod reconcile;
 pub mod release;
 pub mod remedy;
 pub mod repository;

@@ -47,6 +47,7 @@ use crate::{
     apply::apply,
     assignment::desired,
     context::{Applied, recording::RecordingTables},
+    reconcile::{self, AGENTS_RETURN_WITHIN, Clocks, Now},
     release::uses::settle,
     rollout::{
         decide::{Conditions, next, start_or_reject},
@@ -486,6 +487,12 @@ impl World {
 
     pub fn deployment(&self) -> Deployment {
         self.get(deployment_key(&name("production"), &name("shop")))
+    }
+
+    /// What the reconciler does at its first survey.
+    pub fn due_actions(&self) -> Vec<Action> {
+        let now = Now { monotonic: AGENTS_RETURN_WITHIN, wall: self.now };
+        reconcile::next(&self.tables, &mut Clocks::default(), now).unwrap().actions
     }
 
     /// Every kind of event so far, with its transition.

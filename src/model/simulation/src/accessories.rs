@@ -13,7 +13,6 @@ use swell_records::{
 };
 use swell_rules::{
     assignment::desired,
-    placement::due_actions,
     rollout::decide::{Conditions, next},
     testing::{FILE, World, info},
 };
@@ -89,7 +88,7 @@ impl History {
     }
 
     fn lead(&mut self) {
-        self.late.extend(due_actions(&self.world.tables).unwrap());
+        self.late.extend(self.world.due_actions());
         for id in OpenRollout::all(&self.world.tables).unwrap() {
             self.world.begin(id);
             let rollout = self.world.rollout(id);

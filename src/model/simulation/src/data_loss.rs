@@ -16,7 +16,6 @@ use swell_records::{
 };
 use swell_rules::{
     assignment::desired,
-    placement::due_actions,
     rollout::decide::{Conditions, next},
     testing::{World, info},
 };
@@ -142,7 +141,7 @@ impl History {
 
     /// One round of the leader and the agents.
     fn work(&mut self) {
-        let mut actions = due_actions(&self.world.tables).unwrap();
+        let mut actions = self.world.due_actions();
         for id in OpenRollout::all(&self.world.tables).unwrap() {
             self.world.begin(id);
             let rollout = self.world.rollout(id);

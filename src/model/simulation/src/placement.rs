@@ -19,11 +19,7 @@ use swell_records::{
 };
 use swell_rules::{
     health::DeploymentHealth,
-    placement::due_actions,
-    rollout::{
-        decide::{Conditions, next},
-        stragglers,
-    },
+    rollout::decide::{Conditions, next},
     testing::{FILE, World, info},
 };
 use swell_values::{
@@ -217,7 +213,7 @@ impl History {
     }
 
     fn lead(&mut self, has_faults: bool) {
-        self.late.extend(due_actions(&self.world.tables).unwrap());
+        self.late.extend(self.world.due_actions());
         if has_faults && self.random.chance(30) {
             return;
         }
@@ -233,8 +229,6 @@ impl History {
                 self.attempt("step", action);
             }
         }
-        let catch_up = stragglers::next(&self.world.tables, &self.deployment(), Millis(0)).unwrap();
-        catch_up.into_iter().for_each(|action| _ = self.attempt("step", action));
     }
 
     /// Lets an agent take one step: instances that are no longer desired stop, new ones start, and
@@ -381,9 +375,7 @@ impl History {
         self.settle()?;
 
         let placement = self.deployment().placement;
-        if due_actions(&self.world.tables).unwrap().is_empty()
-            && placement.handing_over().is_empty()
-        {
+        if self.world.due_actions().is_empty() && placement.handing_over().is_empty() {
             return Ok(());
         }
         Err(format!("end: the placement does not come to rest: {placement:?}"))

@@ -66,7 +66,7 @@ pub enum EnvironmentAction {
     /// `environment.instances-moved`. Proposed by the leader.
     MoveInstances { name: EnvironmentName, pipeline: PipelineName },
     /// Takes the next step of a restart, if one is due: `environment.restart-advanced`,
-    /// `environment.restart-ended`. Proposed by the pipeline's actor.
+    /// `environment.restart-ended`. Proposed by the leader.
     AdvanceRestart {
         name: EnvironmentName,
         pipeline: PipelineName,
@@ -74,7 +74,7 @@ pub enum EnvironmentAction {
         overdue: RoaringBitmap,
     },
     /// Assigns the stable release to targets that missed an in-place rollout:
-    /// `environment.targets-caught-up`. Proposed by the pipeline's actor. Rejected while a rollout
+    /// `environment.targets-caught-up`. Proposed by the leader. Rejected while a rollout
     /// of the deployment is running, or if more targets would be unavailable than allowed.
     CatchUp {
         name: EnvironmentName,
@@ -94,7 +94,7 @@ pub enum EnvironmentAction {
     /// Starts the rotation that waited, if it is due. Proposed by the leader.
     StartRotation { name: EnvironmentName, pipeline: PipelineName },
     /// Stops the old release that `rollout` left warm: `environment.warm-time-ended`. Proposed by
-    /// the pipeline's actor.
+    /// the leader.
     StopWarmRelease { name: EnvironmentName, pipeline: PipelineName, rollout: RolloutId },
     /// Takes a step of the watch after a flag's change: `flag.suspected`. Does nothing unless the
     /// deployment still has this `revision`. Proposed by the leader.

@@ -96,7 +96,7 @@ pub struct Deployment {
     #[serde(default)]
     pub retained: PreviousAssignments,
     /// The `retained` targets that move to the stable release in steps. See
-    /// `rollout::stragglers`.
+    /// `rules::reconcile`.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub stragglers: RoaringBitmap,
     /// Stragglers that were assigned the stable release and were not healthy on it at the last
@@ -209,15 +209,6 @@ impl Deployment {
                 .history
                 .iter()
                 .any(|past| past.end == RolloutState::Deployed && past.release == *release)
-    }
-
-    /// Whether a waiting rotation may start. It copies the stable release, so that release must be
-    /// neither quarantined nor about to be replaced.
-    pub fn is_rotation_due(&self) -> bool {
-        self.rotation.is_some()
-            && !self.is_detached()
-            && self.open_rollouts().next().is_none()
-            && self.quarantine_of_stable().is_none()
     }
 
     /// Whether `release` may still get requests from users.
@@ -362,16 +353,9 @@ impl Deployment {
         [self.rollout, self.next, self.rollback].into_iter().flatten()
     }
 
-    /// The running rollout, or else the rollback that waits to start. Stragglers take no step while
-    /// there is one.
+    /// The running rollout, or else the rollback that waits to start.
     pub fn running_rollout(&self) -> Option<RolloutId> {
         self.rollout.or(self.rollback)
-    }
-
-    /// Whether stragglers must not take a step, because a rollout will change them or because the
-    /// stable release is quarantined.
-    pub fn holds_stragglers(&self) -> bool {
-        self.running_rollout().is_some() || self.quarantine_of_stable().is_some()
     }
 
     /// The running restart. Deploys wait for its current batch, while a rollback ends it at once.

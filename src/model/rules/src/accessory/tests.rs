@@ -32,7 +32,7 @@ use crate::{
     failing_requests::Advice,
     health::DeploymentHealth,
     names::Participant,
-    placement::{data_targets, due_actions},
+    placement::data_targets,
     routing::derive::route_table,
     testing::{World, artifact, info},
 };
@@ -82,7 +82,7 @@ fn settle(world: &mut World) {
             world.drive(id);
         }
         (0..3).for_each(|target| world.report_all(target, Progress::Healthy));
-        for action in due_actions(&world.tables).unwrap() {
+        for action in world.due_actions() {
             world.ok(action);
         }
     }

@@ -18,13 +18,16 @@ use swell_records::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     task::{TaskAction, TaskHistory},
 };
-use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, TargetName, TaskId};
+use swell_values::ids::{
+    DeploymentId, EnvironmentName, PipelineName, ReleaseId, TargetName, TaskId,
+};
 
 use super::{Difference, attach::detach, difference::differences};
 use crate::{
     access::{Permission, Resource, Rights},
     context::Context,
     placement,
+    precedence::{self, Activity},
     secret::{
         access::Granted,
         versions::{self, Pins},
@@ -35,14 +38,21 @@ use crate::{
 /// Refuses an action that needs to know what a detached deployment should run.
 pub(crate) fn check_action<T: ReadTables>(tables: &T, action: &Action) -> Result<(), RuleError> {
     match action {
-        Action::Environment(EnvironmentAction::Restart { name: environment, pipeline, .. })
-        | Action::Task(TaskAction::Request { environment, pipeline, .. }) => {
+        Action::Task(TaskAction::Request { environment, pipeline, .. }) => {
             check_attached(tables, environment, pipeline)
         }
-        Action::Rollout(
-            RolloutAction::Reconfigure { environment, release, .. }
-            | RolloutAction::Create { environment, release, purpose: Purpose::Rollback, .. },
-        ) => check_attached(tables, environment, &release.pipeline),
+        Action::Rollout(RolloutAction::Reconfigure { environment, release, .. }) => {
+            check_attached(tables, environment, &release.pipeline)
+        }
+        Action::Rollout(RolloutAction::Create {
+            environment,
+            release,
+            purpose: Purpose::Rollback,
+            ..
+        }) => {
+            let id = DeploymentId::new(&release.pipeline, environment);
+            precedence::check(&Deployment::load(tables, &id)?, Activity::Rollback)
+        }
         Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => {
             let deployment: Option<Deployment> = tables.get(&deployment_key(name, pipeline))?;
             let detached = deployment.filter(Deployment::is_detached);

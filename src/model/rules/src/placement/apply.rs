@@ -8,7 +8,6 @@ use swell_records::{
     fleet::existing_of,
     placement::{BoundData, PlacementAction, PlacementRejection, state::Scale},
     rejection::{InvalidValue, Rejection, RuleError},
-    restore::RestoreRejection,
     tables::Tables,
 };
 use swell_values::{
@@ -20,7 +19,10 @@ use super::{
     AssignedInstances, decide::LiveService, departures, live_services, moves,
     rollouts::check_lower_count, update,
 };
-use crate::context::Context;
+use crate::{
+    context::Context,
+    precedence::{self, Activity},
+};
 
 pub(crate) fn apply<T: Tables>(
     context: &mut Context<'_, T>,
@@ -47,9 +49,7 @@ fn scale<T: Tables>(
 ) -> Result<Subject, RuleError> {
     context.environment(&id.environment)?;
     let mut deployment = context.deployment(&id.environment, &id.pipeline)?;
-    if deployment.is_detached() {
-        return Err(RestoreRejection::Detached(id.clone()).into());
-    }
+    precedence::check(&deployment, Activity::Move)?;
     if !deployment.is_in_use() {
         let DeploymentId { pipeline, environment } = id.clone();
         return Err(Rejection::NotDeployed { environment, pipeline }.into());

@@ -9,8 +9,8 @@ use swell_records::{
     command::Action,
     fleet::{Environment, EnvironmentAction, ObservedSets},
     placement::{BoundData, Counts, Demand, PlacedService, Placement, PlacementAction, Shortfall},
-    rollout::{Deployment, Rollout, RolloutHead, deployed::deployments_in},
-    tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
+    rollout::{Deployment, Rollout, RolloutHead},
+    tables::{ReadTables, TablesError, key},
 };
 use swell_values::{
     check::{Check, is_enforced},
@@ -24,33 +24,39 @@ use super::{
     pool::Pool,
     spread::{Spread, offset_of},
 };
+use crate::{
+    availability,
+    precedence::{self, Activity},
+};
 
-/// The commands that bring all placements up to date, and that let finished targets leave.
-pub fn due_actions<T: ReadTables>(tables: &T) -> Result<Vec<Action>, TablesError> {
+/// The commands that bring the placements of an environment's `deployments` up to date, and that
+/// let finished targets leave.
+pub(crate) fn due_moves<T: ReadTables>(
+    tables: &T,
+    environment: &Environment,
+    deployments: &[Deployment],
+) -> Result<Vec<Action>, TablesError> {
+    let name = &environment.name;
     let mut actions = Vec::new();
-    for environment in tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
-        let name = environment.name;
-        let mut finished = environment.leaving;
-        let mut pool = None;
-        for deployment in deployments_in(tables, &name)?.into_iter().filter(follows_fleet) {
-            let placement = place_in(tables, &deployment, None, &mut pool)?;
-            finished -= placement.handing_over();
-            if placement != deployment.placement {
-                let pipeline = deployment.pipeline;
-                actions
-                    .push(EnvironmentAction::MoveInstances { name: name.clone(), pipeline }.into());
-            }
+    let mut finished = environment.leaving.clone();
+    let mut pool = None;
+    for deployment in deployments.iter().filter(|deployment| follows_fleet(deployment)) {
+        let placement = place_in(tables, deployment, None, &mut pool)?;
+        finished -= placement.handing_over();
+        if placement != deployment.placement {
+            let pipeline = deployment.pipeline.clone();
+            actions.push(EnvironmentAction::MoveInstances { name: name.clone(), pipeline }.into());
         }
-        if !finished.is_empty() {
-            actions.push(PlacementAction::FinishDepartures { environment: name }.into());
-        }
+    }
+    if !finished.is_empty() {
+        actions.push(PlacementAction::FinishDepartures { environment: name.clone() }.into());
     }
     Ok(actions)
 }
 
 /// Whether a change of the fleet can change the placement of `deployment`.
 pub(super) fn follows_fleet(deployment: &Deployment) -> bool {
-    !deployment.placement.services.is_empty() && !deployment.is_detached()
+    !deployment.placement.services.is_empty() && precedence::allows(deployment, Activity::Move)
 }
 
 /// The placement that `deployment` should have now. `starting` is the release of a rollout that is
@@ -90,8 +96,10 @@ pub(super) fn place_in<T: ReadTables>(
     let reported = Reported::of(tables, &deployment.id(), &pool.members)?;
     let rollout = deployment.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten();
     let canaries = rollout.map(|rollout| rollout.sets.healthy).unwrap_or_default();
+    let dependable =
+        &pool.connected - availability::unavailable(tables, deployment, &pool.members)?;
     let mut placer =
-        Placer { canaries, tables, deployment, live: &live, pool, reported, placement };
+        Placer { canaries, dependable, tables, deployment, live: &live, pool, reported, placement };
     for service in to_place {
         placer.place(service)?;
         placer.confirm_directories(service)?;
@@ -158,6 +166,9 @@ struct Placer<'a, T> {
     reported: Reported,
     /// The targets by which the running rollout is judged. A lower count spares them.
     canaries: RoaringBitmap,
+    /// The connected targets that no rollout, restart or step of stragglers is about to stop. Only
+    /// their instances can take over from others.
+    dependable: RoaringBitmap,
     placement: Placement,
 }
 
@@ -223,7 +234,7 @@ impl<T: ReadTables> Placer<'_, T> {
         spread: &Spread<'_>,
     ) -> Counts {
         let previous = self.previous(service).within(eligible);
-        let serving = self.reported.service(&service.name).serving.within(&self.pool.connected);
+        let serving = self.reported.service(&service.name).serving.within(&self.dependable);
         let ready = self.pool.ready(eligible);
 
         let mut chosen = Counts::default();
@@ -340,7 +351,7 @@ impl<T: ReadTables> Placer<'_, T> {
         for (entry, surplus) in self.placement.services.iter_mut().zip(surplus) {
             let Some(service) = assigned.services.get(&entry.service) else { continue };
             let serving = self.reported.service(&entry.service).serving;
-            let missing = service.placed.surplus(&serving.within(&self.pool.connected));
+            let missing = service.placed.surplus(&serving.within(&self.dependable));
             let is_counted = entry.demand.instances.or(service.scale).is_some();
 
             if entry.demand.has_data {

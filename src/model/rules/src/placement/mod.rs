@@ -31,12 +31,11 @@ pub(crate) mod update;
 
 pub use self::{
     assigned::{AssignedInstances, AssignedService, CountChange},
-    decide::due_actions,
     preview::{ReleaseChange, release_changes},
     restored::{DataConflict, data_conflicts, data_targets, matches_reports},
 };
 pub(crate) use self::{
-    decide::{live_services, place},
+    decide::{due_moves, live_services, place},
     reported::Reported,
     restored::{after_undeploy, homes},
     running::running,

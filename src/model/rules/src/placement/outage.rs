@@ -17,6 +17,7 @@ use swell_records::{
 use swell_values::ids::ServiceName;
 
 use super::{Reported, pool};
+use crate::availability;
 
 /// The deployments of a target before a change.
 pub(crate) struct OutageCheck {
@@ -116,8 +117,8 @@ impl OutageCheck {
             })
     }
 
-    /// Whether a connected target that keeps the service serves it. In a large fleet, the target's
-    /// own chunk usually settles this.
+    /// Whether a connected target that keeps the service serves it, and is not about to stop. In a
+    /// large fleet, the target's own chunk usually settles this.
     fn serves_elsewhere<T: ReadTables>(
         &self,
         tables: &T,
@@ -166,6 +167,7 @@ fn serves_on<T: ReadTables>(
     {
         staying &= placed;
     }
+    staying -= availability::unavailable(tables, deployment, &staying)?;
     let reported = Reported::of(tables, &deployment.id(), &connected_of(tables, &staying)?)?;
     Ok(!reported.service(service).serving.is_empty())
 }

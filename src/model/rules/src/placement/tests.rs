@@ -43,7 +43,7 @@ fn deployed(targets: u32, settings: &str) -> World {
 }
 
 fn lead(world: &mut World) {
-    for action in due_actions(&world.tables).unwrap() {
+    for action in world.due_actions() {
         world.ok(action);
     }
 }
@@ -58,7 +58,7 @@ fn settle(world: &mut World) {
             world.report(target, release.as_ref(), progress, release.is_some());
         }
     }
-    assert_eq!(due_actions(&world.tables).unwrap(), []);
+    assert_eq!(world.due_actions(), []);
 }
 
 /// The target of each instance of `web` that should run.

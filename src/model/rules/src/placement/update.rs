@@ -13,14 +13,17 @@ use super::{
     decide::{follows_fleet, place_in},
     place,
 };
-use crate::context::Context;
+use crate::{
+    context::Context,
+    precedence::{self, Activity},
+};
 
-/// Places the services of `deployment` again, unless it is detached, and stores it.
+/// Places the services of `deployment` again, unless moves have to wait, and stores it.
 pub(crate) fn deployment<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
 ) -> Result<(), RuleError> {
-    if !deployment.is_detached() {
+    if precedence::allows(deployment, Activity::Move) {
         let placement = place(context.tables, deployment, None)?;
         adopt(context, deployment, placement);
     }

@@ -39,7 +39,7 @@ const ROUND_TARGETS_MAX: u64 = 100;
 
 /// The number of the round of healing that may begin at `now`, counted from 1. None if no round may
 /// begin yet.
-pub fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
+pub(crate) fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
     // A round far in the future was stamped by a wrong clock, and must not hold healing back.
     match deployment.healing.as_ref().filter(|last| now.0.abs_diff(last.at.0) < CALM_AFTER.0) {
         Some(last) => {
@@ -59,9 +59,9 @@ pub(crate) fn targets_of_round(round: u32, overdue: &RoaringBitmap, members: u64
     overdue.iter().chain(overdue).skip(first as usize).take(size as usize).collect()
 }
 
-/// Tracks the time at which each target of one deployment became unhealthy.
-#[derive(Debug, Default)]
-pub struct UnhealthySince(BTreeMap<u32, Timestamp>);
+/// Tracks the monotonic time at which each target of one deployment became unhealthy.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct UnhealthySince(BTreeMap<u32, Millis>);
 
 impl UnhealthySince {
     /// Reads the reports of `members`, and returns the targets that have been unhealthy for their
@@ -71,14 +71,10 @@ impl UnhealthySince {
         tables: &T,
         deployment: &Deployment,
         members: &RoaringBitmap,
-        now: Timestamp,
+        now: Millis,
     ) -> Result<RoaringBitmap, TablesError> {
         let before = std::mem::take(&mut self.0);
         let mut overdue = RoaringBitmap::new();
-        if !deployment.is_in_use() || deployment.is_detached() {
-            return Ok(overdue);
-        }
-
         let mut releases = BTreeMap::new();
         for target in suspects(tables, deployment, members)? {
             let observation: Option<Observation> =
@@ -88,7 +84,7 @@ impl UnhealthySince {
 
             let since = before.get(&target).copied().unwrap_or(now);
             self.0.insert(target, since);
-            if now.since(since) >= wait {
+            if now.0.saturating_sub(since.0) >= wait.0 {
                 overdue.insert(target);
             }
         }

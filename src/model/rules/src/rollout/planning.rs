@@ -37,6 +37,7 @@ use crate::{
     },
     policy::{freeze, policy_block, time_for},
     port_leases,
+    precedence::{self, Activity},
     secret::versions,
 };
 
@@ -215,7 +216,7 @@ pub fn planned_for_traffic<T: ReadTables>(
 
     let frozen = freeze(&environment, time_for(tables, &environment)?);
     let blocked = if purpose == Purpose::Deploy {
-        frozen.or_else(|| other_work(deployment.as_ref())).or_else(|| recheck(deployment.as_ref()?))
+        frozen.or_else(|| precedence::waits_for(deployment.as_ref()?, Activity::Deploy)?.blocked)
     } else {
         None
     };
@@ -484,25 +485,10 @@ pub fn blocked(
     if rollout.purpose == Purpose::Rollback {
         return None;
     }
-    let reason = policy_block(environment, rollout, now).or_else(|| other_work(deployment));
     let is_urgent = rollout.clearance.bakes_skipped.is_some();
-    if is_urgent { reason } else { reason.or_else(|| recheck(deployment?)) }
-}
-
-/// A target has room for two releases, so a deploy would give the old release's users back to the
-/// release that has failed them.
-fn recheck(deployment: &Deployment) -> Option<BlockReason> {
-    let is_held = deployment.recheck()?.stage.is_held();
-    Some(BlockReason::Recheck { rollout: deployment.open_watch()?.rollout, is_held })
-}
-
-/// The rollout or restart that must end before a deploy can start.
-fn other_work(deployment: Option<&Deployment>) -> Option<BlockReason> {
-    // A rollback that waits for its plan will preempt the running rollout, so the deploy waits for
-    // that rollback.
-    let holder = deployment.and_then(|deployment| deployment.rollback.or(deployment.rollout));
-    let restart = deployment.and_then(Deployment::open_restart).map(|_| BlockReason::Restart);
-    holder.map(BlockReason::Rollout).or(restart)
+    let activity = if is_urgent { Activity::UrgentDeploy } else { Activity::Deploy };
+    policy_block(environment, rollout, now)
+        .or_else(|| precedence::waits_for(deployment?, activity)?.blocked)
 }
 
 fn refused(subject: &Subject, error: PlanError) -> Rejection {

@@ -1,12 +1,11 @@
-//! Finds the next warm release to stop, and whether one could take over all users.
+//! Finds whether a warm release could take over all users.
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    fleet::{EnvironmentAction, ObservedSets, lost_of, members},
-    rollout::{Deployment, deployments_of},
+    fleet::{ObservedSets, lost_of, members},
+    rollout::Deployment,
     tables::{ReadTables, TablesError},
 };
-use swell_values::{ids::PipelineName, units::Timestamp};
 
 use crate::placement::Reported;
 
@@ -33,20 +32,4 @@ pub(super) fn is_warm_enough<T: ReadTables>(
     let observed = ObservedSets::of(tables, &deployment.id(), &carriers)?;
     let ready = (observed.settled_on(Some(&split.old)) | &observed.warm).len();
     Ok(ready > 0 && ready * 100 >= observed.serving.len() * WARM_ENOUGH_PERCENT)
-}
-
-/// The command that stops the next warm release of `pipeline`, and the time at which it is due.
-/// None if no environment has a warm release.
-pub fn next_warm_stop<T: ReadTables>(
-    tables: &T,
-    pipeline: &PipelineName,
-) -> Result<Option<(Timestamp, EnvironmentAction)>, TablesError> {
-    let stop = |Deployment { environment: name, pipeline, split, .. }| {
-        let split = split?;
-        Some((
-            split.warm_until()?,
-            EnvironmentAction::StopWarmRelease { name, pipeline, rollout: split.rollout },
-        ))
-    };
-    Ok(deployments_of(tables, pipeline)?.into_iter().filter_map(stop).min_by_key(|(at, _)| *at))
 }

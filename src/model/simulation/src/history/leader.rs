@@ -3,16 +3,14 @@
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    command::ClusterAction,
+    command::{Action, ClusterAction},
     fleet::EnvironmentAction,
     gate::Gate,
     rollout::{Deployment, Rollout, RolloutAction, RolloutState, Verdict, WaitReason},
 };
 use swell_rules::{
-    rollout::{
-        decide::{Conditions, Next, next},
-        stragglers,
-    },
+    reconcile::{self, Now},
+    rollout::decide::{Conditions, Next, next},
     testing::evidence,
 };
 use swell_values::{ids::Epoch, principal::Principal, units::Millis};
@@ -87,20 +85,19 @@ impl History {
         Ok(())
     }
 
-    /// Lets stragglers take their next step.
+    /// Lets the reconciler take its next steps.
     fn catch_up(&mut self) -> Step {
         for deployment in state::deployments(&self.world.tables) {
-            let place = (deployment.environment.clone(), deployment.pipeline.clone());
-            let waited = self
-                .step_clocks
-                .entry(place)
-                .or_default()
-                .elapsed(&deployment.catching_up, Millis(self.world.now.0));
-            if let Some(action) = stragglers::next(&self.world.tables, &deployment, waited).unwrap()
-            {
+            self.step_clocks.wake(deployment.id());
+        }
+        let wall = self.servers[self.leader].wall(self.world.now);
+        let now = Now { monotonic: Millis(self.world.now.0), wall };
+        let next = reconcile::next(&self.world.tables, &mut self.step_clocks, now).unwrap();
+        for action in next.actions {
+            if matches!(action, Action::Environment(EnvironmentAction::CatchUp { .. })) {
                 self.note("stragglers caught up");
-                self.lead(action)?;
             }
+            self.lead(action)?;
         }
         Ok(())
     }
@@ -198,7 +195,7 @@ impl History {
         self.epoch += 1;
         self.clocks.clear();
         self.asleep.clear();
-        self.step_clocks.clear();
+        self.step_clocks = Default::default();
         self.gone_since.clear();
 
         let epoch = Epoch(self.epoch);

@@ -24,11 +24,7 @@ use swell_records::{
     command::{Action, Command},
     rollout::{Rollout, WaitReason},
 };
-use swell_rules::{
-    context::Applied,
-    rollout::{StageClock, stragglers::StepClock},
-    testing::World,
-};
+use swell_rules::{context::Applied, reconcile::Clocks, rollout::StageClock, testing::World};
 use swell_values::{
     check::Removal,
     ids::{EnvironmentName, Epoch, PipelineName, ReleaseId, RolloutId, TargetName},
@@ -91,7 +87,7 @@ pub struct History {
     in_flight: Vec<Command>,
     clocks: BTreeMap<RolloutId, StageClock>,
     asleep: Asleep,
-    step_clocks: BTreeMap<(EnvironmentName, PipelineName), StepClock>,
+    step_clocks: Clocks,
     gone_since: BTreeMap<u32, Timestamp>,
     routings: Vec<Routing>,
     /// The log index of the newest `Routed` that was sent to agents.

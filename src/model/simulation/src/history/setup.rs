@@ -223,7 +223,7 @@ impl History {
             in_flight: Vec::new(),
             clocks: BTreeMap::new(),
             asleep: Asleep::default(),
-            step_clocks: BTreeMap::new(),
+            step_clocks: Default::default(),
             gone_since: BTreeMap::new(),
             routings: Vec::new(),
             newest_routed: 0,

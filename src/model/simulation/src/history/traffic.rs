@@ -5,6 +5,7 @@ use swell_analysis::{Arm, Outcome, Recorder, Totals, User, Weight};
 use swell_records::{
     command::{Action, Command},
     event::EventKind,
+    fleet::EnvironmentAction,
     gate::Gate,
     release::{Release, release_key},
     rollout::{
@@ -14,12 +15,9 @@ use swell_records::{
 };
 use swell_rules::{
     context::Applied,
-    rollout::{
-        checks::{
-            GATEWAY_SILENCE_MAX, GateReading, HttpReading, QueryReading, Readings, TrafficReading,
-            is_checked, next_check,
-        },
-        next_warm_stop,
+    rollout::checks::{
+        GATEWAY_SILENCE_MAX, GateReading, HttpReading, QueryReading, Readings, TrafficReading,
+        is_checked, next_check,
     },
     testing::evidence,
 };
@@ -141,11 +139,17 @@ impl History {
     /// Lets the leader stop the warm releases whose time is over. Without faults, stops all warm
     /// releases, because the time in state may be a year ahead.
     pub(super) fn stop_warm_releases(&mut self) -> Step {
-        for pipeline in self.pipelines.clone() {
+        for Deployment { environment: name, pipeline, split, .. } in
+            state::deployments(&self.world.tables)
+        {
             let now = self.servers[self.leader].wall(self.world.now);
-            let next = next_warm_stop(&self.world.tables, &pipeline).unwrap();
-            if let Some((_, stop)) = next.filter(|(due, _)| *due <= now || !self.faults) {
-                self.lead(stop)?;
+            let Some(split) = split else { continue };
+            if split.warm_until().is_some_and(|due| due <= now || !self.faults) {
+                self.lead(EnvironmentAction::StopWarmRelease {
+                    name,
+                    pipeline,
+                    rollout: split.rollout,
+                })?;
             }
         }
         Ok(())

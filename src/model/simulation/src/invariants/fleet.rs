@@ -154,6 +154,7 @@ impl Checks {
                 EnvironmentCreated
                     | EventKind::EnvironmentEdited
                     | EventKind::EnvironmentWarmTimeEnded
+                    | EventKind::EnvironmentRestartRequested
                     | EventKind::EnvironmentPipelineUndeployed
                     | EnvironmentTargetsCaughtUp
                     | RolloutTargetsAssigned

@@ -12,9 +12,7 @@ use swell_records::{
     rollout::{Purpose, Rollout, RolloutAction, RolloutCounts, RolloutState, Verdict},
 };
 use swell_rules::{
-    assignment::assigned_release,
-    context::Applied,
-    rollout::{availability, blame::targets_to_blame},
+    assignment::assigned_release, availability, context::Applied, rollout::blame::targets_to_blame,
 };
 use swell_values::{
     ids::{ReleaseId, RolloutId},

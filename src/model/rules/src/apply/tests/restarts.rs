@@ -14,10 +14,7 @@ use super::{
     backward::in_place,
     waits::{LATE, set},
 };
-use crate::{
-    rollout::{restart_steps::next, stragglers::Pace},
-    testing::*,
-};
+use crate::{reconcile::steps::restart as next, rollout::budget::Budget, testing::*};
 
 fn restart(target: Option<&str>) -> EnvironmentAction {
     EnvironmentAction::Restart {
@@ -116,7 +113,7 @@ fn batch_of_a_restart_has_all_of_its_deadline() {
     let mut world = running(1);
     world.ok(restart(None));
     step(&mut world, 0);
-    let deadline = Pace::of(&world.tables, &world.deployment()).unwrap().unwrap().deadline;
+    let deadline = Budget::of(&world.tables, &world.deployment()).unwrap().unwrap().deadline;
     let after = |waited| next(&world.tables, &world.deployment(), waited).unwrap();
     let late = EnvironmentAction::AdvanceRestart {
         name: name("production"),

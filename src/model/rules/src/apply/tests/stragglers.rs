@@ -19,10 +19,7 @@ use super::{
     backward::in_place,
     waits::{LATE, decide, set},
 };
-use crate::{
-    rollout::stragglers::{Pace, StepClock, next},
-    testing::*,
-};
+use crate::{reconcile::steps::catch_up as next, rollout::budget::Budget, testing::*};
 
 /// The leader's next action for stragglers, `waited_secs` after the last step.
 fn step(world: &World, waited_secs: u64) -> Option<EnvironmentAction> {
@@ -127,7 +124,7 @@ fn step_of_stragglers_has_all_of_its_deadline() {
     for (joined, late) in [(4..5, catch_up([], [4])), (4..6, catch_up([5], [4]))] {
         let (mut world, _, _) = joined_late(joined, QUARTER);
         world.ok(catch_up([4], []));
-        let deadline = Pace::of(&world.tables, &world.deployment()).unwrap().unwrap().deadline;
+        let deadline = Budget::of(&world.tables, &world.deployment()).unwrap().unwrap().deadline;
         let after = |waited| next(&world.tables, &world.deployment(), waited).unwrap();
         assert_eq!((after(deadline), after(Millis(deadline.0 + 1))), (None, Some(late)));
     }
@@ -230,21 +227,6 @@ fn stragglers_on_their_way_are_at_risk_until_a_rollout_has_ended() {
     assert_eq!(world.rollout(id).sets.disturbed, set([5]));
     finish(&mut world, id);
     assert_eq!(world.deployment().catching_up, set([]));
-}
-
-#[test]
-fn step_of_stragglers_is_timed_from_when_it_was_first_seen() {
-    let mut clock = StepClock::default();
-    let mut elapsed = |step: RoaringBitmap, now| clock.elapsed(&step, Millis(now)).0;
-    assert_eq!(
-        [
-            elapsed(set([1]), 100),
-            elapsed(set([1]), 500),
-            elapsed(set([2]), 600),
-            elapsed(set([2]), 700)
-        ],
-        [0, 400, 0, 100]
-    );
 }
 
 #[test]

@@ -15,7 +15,7 @@ use super::{
     splits::{SecondDeploy, abort, second_deploy},
     waits::set,
 };
-use crate::{rollout::next_warm_stop, routing::derive::route_table, testing::*};
+use crate::{reconcile::steps::warm_stop, routing::derive::route_table, testing::*};
 
 /// Four targets on which the new release was deployed. The first `warm` of them report the old
 /// release as warm, and the others as unhealthy.
@@ -76,19 +76,19 @@ fn routed(deploy: &SecondDeploy) -> (usize, usize, Option<String>) {
 }
 
 fn stop(deploy: &SecondDeploy) -> EnvironmentAction {
-    next_warm_stop(&deploy.world.tables, &name("shop")).unwrap().unwrap().1
+    warm_stop(&deploy.world.deployment()).unwrap().1
 }
 
 #[test]
 fn old_release_stays_warm_for_the_time_that_the_file_says() {
     for (line, seconds) in [("", 600), ("keep_warm = '1h'", 3600)] {
         let mut deploy = completed(4, line);
-        let (due, stop) = next_warm_stop(&deploy.world.tables, &name("shop")).unwrap().unwrap();
+        let (due, stop) = warm_stop(&deploy.world.deployment()).unwrap();
         assert_eq!(due.since(deploy.head().ended_at.unwrap()), Millis::from_secs(seconds));
         assert_eq!(deploy.beside(0), Some(deploy.old.clone()));
         let events = [stop.clone(), stop].map(|stop| deploy.world.ok(stop).events.len());
         assert_eq!((events, deploy.beside(0)), ([1, 0], None));
-        assert!(next_warm_stop(&deploy.world.tables, &name("shop")).unwrap().is_none());
+        assert!(warm_stop(&deploy.world.deployment()).is_none());
     }
 }
 

@@ -28,12 +28,7 @@ use super::{
     },
     traffic,
 };
-use crate::{
-    context::Context,
-    rollout::{availability, blame::targets_to_blame},
-    secret::pins,
-    task,
-};
+use crate::{availability, context::Context, rollout::blame::targets_to_blame, secret::pins, task};
 
 /// Sets the hold at a person's request. An automatic rollout that has not begun is canceled.
 pub(crate) fn request_hold<T: Tables>(

@@ -1,12 +1,12 @@
 //! Decides which targets become stragglers when a rollout ends, and applies the steps that move
-//! them to the stable release. See [`crate::rollout::stragglers`].
+//! them to the stable release. `reconcile` decides the steps.
 
 use roaring::RoaringBitmap;
 use swell_records::{
     event::{DataKey, EventKind},
     fleet::{ObservedSets, cordoned_of},
-    rejection::{AvailabilityViolation, Rejection, RuleError},
-    rollout::{Deployment, Quarantined, Rollout},
+    rejection::{Rejection, RuleError},
+    rollout::{Deployment, Rollout},
     tables::Tables,
 };
 use swell_values::{
@@ -18,8 +18,21 @@ use swell_values::{
 use crate::{
     assignment::assigned_release,
     context::{Context, invalid},
-    rollout::stragglers::{Pace, is_straggler},
+    precedence::{self, Activity},
+    rollout::budget::Budget,
 };
+
+/// Whether `target` is serving `release`, so that an in-place change to the stable release would
+/// interrupt it.
+fn is_straggler(observed: &ObservedSets, target: u32, release: Option<&ReleaseId>) -> bool {
+    let runs = |release: &ReleaseId| {
+        observed
+            .releases
+            .get(&Some(release.clone()))
+            .is_some_and(|targets| targets.contains(target))
+    };
+    observed.serving.contains(target) && release.is_some_and(runs)
+}
 
 /// Assigns the stable release to stragglers. Rejects a step that makes more targets unavailable
 /// than allowed. The `given_up` targets missed the deadline of their step and no longer count as
@@ -33,14 +46,12 @@ pub(crate) fn catch_up<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(name.clone());
     let mut deployment = context.deployment(name, pipeline)?;
-    if let Some(holder) = deployment.running_rollout() {
-        return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
-    }
-    if let Some(Quarantined { release, rollout, .. }) = deployment.quarantine_of_stable().cloned() {
-        return Err(Rejection::Quarantined { release, environment: subject, rollout }.into());
+    // A step without targets only corrects the count, which belongs to a rollout while that runs.
+    if !targets.is_empty() || deployment.rollout.is_some() {
+        precedence::check(&deployment, Activity::CatchUp)?;
     }
 
-    let Some(pace) = Pace::of(context.tables, &deployment)? else {
+    let Some(mut budget) = Budget::of(context.tables, &deployment)? else {
         return Err(Rejection::NotFound(subject).into());
     };
     if !targets.is_subset(&deployment.stragglers) {
@@ -65,22 +76,15 @@ pub(crate) fn catch_up<T: Tables>(
         deployment.stop_retaining(index);
     }
 
-    let at_risk = &(&pace.at_risk - given_up) | &stopping;
-    if !stopping.is_empty() && is_enforced(Check::Availability) {
-        let unavailable = at_risk.len();
-        let max = u64::from(pace.max_unavailable);
-        let zones = pace.zones(context.tables, &at_risk)?.len() as u64;
-        let bound = match (unavailable > max, zones > 1) {
-            (true, _) => Some(AvailabilityViolation::Targets { unavailable, max }),
-            (false, true) => Some(AvailabilityViolation::Zones(zones)),
-            (false, false) => None,
-        };
-        if let Some(bound) = bound {
-            return Err(Rejection::TooManyUnavailable { subject, bound }.into());
-        }
+    budget.give_up(given_up);
+    if is_enforced(Check::Availability)
+        && let Some(bound) = budget.violation(context.tables, &stopping)?
+    {
+        return Err(Rejection::TooManyUnavailable { subject, bound }.into());
     }
 
-    deployment.catching_up = at_risk | ((pace.lost & &deployment.catching_up) - given_up);
+    deployment.catching_up &= budget.unavailable | budget.lost;
+    deployment.catching_up |= stopping;
     context.put_deployment(&mut deployment)?;
     if !targets.is_empty() {
         let event = context.event(subject.clone(), EventKind::EnvironmentTargetsCaughtUp);

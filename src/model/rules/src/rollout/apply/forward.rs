@@ -31,10 +31,11 @@ use super::{
     traffic,
 };
 use crate::{
+    availability,
     context::Context,
     policy::approvals_missing,
     port_leases,
-    rollout::{availability, canary, regions::unhealthy_region},
+    rollout::{canary, regions::unhealthy_region},
     task,
 };
 

@@ -28,6 +28,7 @@ use super::{
 use crate::{
     context::Context,
     image::pin::pin,
+    precedence::{self, Activity},
     release::uses,
     secret::{lookup::Candidates, pins, versions::Pins},
 };
@@ -104,7 +105,7 @@ pub(crate) fn rotate<T: Tables>(
     let request = Statement { by: context.principal.clone(), why: given(why), at: context.at };
     let allows_data_loss = context.allows_data_loss;
     deployment.rotation = Some(Rotation { secrets, request, allows_data_loss });
-    if deployment.is_rotation_due() {
+    if precedence::allows(&deployment, Activity::Rotation) {
         return roll_out_rotation(context, deployment);
     }
 
@@ -141,7 +142,7 @@ pub(crate) fn start_rotation<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(environment.clone());
     let deployment = context.deployment(environment, pipeline)?;
-    if !deployment.is_rotation_due() {
+    if deployment.rotation.is_none() || !precedence::allows(&deployment, Activity::Rotation) {
         return Ok(subject);
     }
 

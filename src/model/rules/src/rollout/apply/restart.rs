@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use swell_records::{
     event::{DataKey, EventKind},
     fleet::{Target, cordoned_of, members},
-    rejection::{InvalidValue, Rejection, RuleError},
+    rejection::{Rejection, RuleError},
     rollout::{Deployment, Healing, Restart, RestartState},
     tables::{Tables, key},
 };
@@ -19,12 +19,13 @@ use swell_values::{
 use super::traffic;
 use crate::{
     assignment::assigned_sets,
+    availability::batch_answers,
     context::{Context, invalid},
     data_at_risk,
     placement::AssignedInstances,
+    precedence::{self, Activity},
     rollout::{
         healing,
-        restart_answers::batch_answers,
         restart_steps::{RestartStep, due_step},
     },
 };
@@ -38,19 +39,9 @@ pub(crate) fn request<T: Tables>(
     target: Option<&TargetName>,
     why: Option<&String>,
 ) -> Result<Subject, RuleError> {
-    let subject = Subject::Environment(context.environment(name)?.name);
     let deployment = context.deployment(name, pipeline)?;
-    if let Some(holder) = deployment.running_rollout() {
-        return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
-    }
-    if let Some(watch) = deployment.recheck().and(deployment.open_watch()) {
-        return Err(InvalidValue::RestartInRecheck {
-            environment: name.clone(),
-            old: watch.old.clone(),
-            rollout: watch.rollout,
-        }
-        .into());
-    }
+    precedence::check(&deployment, Activity::Restart)?;
+    let subject = Subject::Environment(context.environment(name)?.name);
     if deployment.open_restart().is_some() {
         return Err(Rejection::Restarting {
             environment: subject,
@@ -103,6 +94,9 @@ pub(crate) fn heal<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(name.clone());
     let mut deployment = context.deployment(name, pipeline)?;
+    if !deployment.is_in_use() || !precedence::allows(&deployment, Activity::Healing) {
+        return Ok(subject);
+    }
     let Some(round) = healing::next_round(&deployment, context.at) else { return Ok(subject) };
 
     let members = members(context.tables, name)?;
@@ -110,7 +104,7 @@ pub(crate) fn heal<T: Tables>(
     for index in healing::targets_of_round(round, &(targets & &members), members.len()) {
         chosen.extend(context.tables.get::<Target>(&key(index))?.map(|target| target.info.name));
     }
-    if chosen.is_empty() || !deployment.is_in_use() {
+    if chosen.is_empty() {
         return Ok(subject);
     }
 

@@ -31,18 +31,18 @@ use super::{
 };
 use crate::{
     accessory::readiness::{self, Readiness},
+    availability,
     context::{Context, invalid},
     data_at_risk, detachment,
     placement::{self, rollouts::misses_services},
     policy::check_entry,
     rollout::{
-        availability,
         bakes::{self, Circumstances},
+        budget::Budget,
         plan::allowed::is_allowed,
         planning::{
             blocked, check_release, is_plan_current, plan_digest, plan_shape, planned_settings,
         },
-        stragglers::Pace,
     },
     task, trust,
 };
@@ -142,8 +142,8 @@ pub(super) fn start<T: Tables>(
     )?;
     if let Some(open) = deployment.rollout {
         take_over(&mut rollout, &context.rollout(open)?, &members);
-    } else if let Some(pace) = Pace::of(context.tables, &deployment)? {
-        rollout.sets.disturbed = pace.at_risk;
+    } else if let Some(budget) = Budget::of(context.tables, &deployment)? {
+        rollout.sets.disturbed = budget.unavailable;
     }
     if rollout.purpose == Purpose::Rollback {
         preempt(context, &mut deployment, &rollout)?;

@@ -25,7 +25,11 @@ use swell_values::{
     units::{Millis, Timestamp},
 };
 
-use crate::{context::Context, rollout::warm::is_warm_enough};
+use crate::{
+    context::Context,
+    precedence::{self, Activity},
+    rollout::warm::is_warm_enough,
+};
 
 /// The bake time divided by this number is the warm-up, in which latency is not judged because
 /// caches are cold.
@@ -276,7 +280,9 @@ pub(crate) fn stop_warm_release<T: Tables>(
     rollout: RolloutId,
 ) -> Result<Subject, RuleError> {
     let mut deployment = context.deployment(name, pipeline)?;
-    if deployment.split.as_ref().is_some_and(|split| split.rollout == rollout) {
+    if deployment.split.as_ref().is_some_and(|split| split.rollout == rollout)
+        && precedence::allows(&deployment, Activity::WarmStop)
+    {
         end_warm_time(context, &mut deployment);
         context.put_deployment(&mut deployment)?;
     }

@@ -25,7 +25,11 @@ use super::{
     steps::{illegal, named_event, pause, save_head},
     traffic,
 };
-use crate::{context::Context, rollout::watch::obstacle};
+use crate::{
+    context::Context,
+    precedence::{self, Activity},
+    rollout::watch::obstacle,
+};
 
 /// Takes a step that was decided during the split's round number `round`.
 pub(super) fn apply<T: Tables>(
@@ -137,6 +141,7 @@ impl Watched {
                 // A rollout that is between two bakes, or suspect, measures nothing.
                 let trial = deployment.split.as_ref().and_then(|split| split.trial());
                 trial.is_none_or(|trial| trial.round.is_some())
+                    && precedence::allows(deployment, Activity::Recheck)
                     && obstacle::to_recheck(tables, deployment, rollout, watch, context.at)?
                         .is_none()
             }

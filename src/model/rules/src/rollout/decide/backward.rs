@@ -11,11 +11,9 @@ use swell_records::{
 
 use super::{Conditions, Next, serving_nothing};
 use crate::{
+    availability::{at_risk, is_stepwise, max_unavailable, zones_of},
     placement::rollouts::waiting_givers,
-    rollout::{
-        availability::{at_risk, is_stepwise, max_unavailable, zones_of},
-        plan::{BatchInput, next_placed_batch},
-    },
+    rollout::plan::{BatchInput, next_placed_batch},
 };
 
 pub(super) fn next<T: ReadTables>(

@@ -15,10 +15,10 @@ use swell_values::units::Millis;
 
 use super::{Conditions, Next, serving_nothing, tasks};
 use crate::{
+    availability::{at_risk, is_stepwise, max_unavailable, returned},
     placement::rollouts::{is_vacuous, waiting_givers},
     port_leases,
     rollout::{
-        availability::{at_risk, is_stepwise, max_unavailable, returned},
         canary,
         plan::{BatchInput, next_placed_batch},
         regions::unhealthy_region,

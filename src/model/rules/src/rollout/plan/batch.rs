@@ -13,7 +13,7 @@ pub struct BatchInput<'s> {
     pub left: &'s RoaringBitmap,
     /// Targets that do not serve now.
     pub down: &'s RoaringBitmap,
-    /// Targets that use up the budget: `rollout::availability::at_risk`.
+    /// Targets that use up the budget: `availability::unavailable`.
     pub at_risk: &'s RoaringBitmap,
     /// The targets of each zone: `Plan::zones`. Used with `spread_zone` only.
     pub zones: &'s [RoaringBitmap],

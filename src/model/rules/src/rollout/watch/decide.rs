@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     placement::Reported,
+    precedence::{self, Activity},
     rise::{Rise, is_elevated},
     rollout::warm::is_warm_enough,
 };
@@ -122,6 +123,10 @@ impl<T: ReadTables> Scene<'_, T> {
         let is_too_soon = matches!(watch.outcome, Some(WatchOutcome::Returned(_)))
             && watch.concluded_at.is_some_and(|at| now.since(at) < RECHECK_AGAIN_AFTER);
         if !is_rising || !is_settled || is_too_soon || self.split.weight() < Weight::ALL {
+            return Ok(None);
+        }
+
+        if !precedence::allows(deployment, Activity::Recheck) {
             return Ok(None);
         }
 

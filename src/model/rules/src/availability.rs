@@ -1,5 +1,6 @@
-//! Limits how many targets a rollout makes unavailable at once (invariant 4). `decide` and `apply`
-//! share this computation, and the simulation has its own.
+//! Counts the targets of a deployment that are unavailable, and limits them (invariant 4). Rollouts,
+//! restarts, stragglers, moves and drains share this count, both when they decide and in `apply`.
+//! The simulation has its own.
 //!
 //! A target is *at risk* if a rollout has left it without a healthy instance, or if its healthy
 //! instance may stop at any moment. The target stays at risk when another rollout preempts the
@@ -12,14 +13,67 @@
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    fleet::{cordoned_of, lost_of},
+    fleet::{ObservedSets, ObservedTargets, chunk::chunks_of, cordoned_of, lost_of},
     rejection::AvailabilityViolation,
     release::{Release, release_key},
-    rollout::{Rollout, RolloutState},
+    rollout::{Deployment, Restart, Rollout, RolloutState},
     tables::{ReadTables, TablesError},
 };
+use swell_values::ids::DeploymentId;
 
 use crate::port_leases::without_ports;
+
+/// Those of the members `among` that some activity has put at risk, lost ones included. Their
+/// reports may still say that they serve, because an agent stops an instance only some time after
+/// it was told to.
+///
+/// A rollout takes over the targets that are at risk when it starts, so its own count is complete.
+/// Moves and healing put no target at risk, because they take no serving instance away.
+pub(crate) fn unavailable<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    among: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
+    if let Some(id) = deployment.rollout
+        && let Some(rollout) = Rollout::load(tables, id)?
+    {
+        let none_lost = RoaringBitmap::new();
+        return Ok(at_risk(&rollout, among, &none_lost) | returned(tables, &rollout, among)?);
+    }
+
+    let id = deployment.id();
+    let mut unavailable = &deployment.catching_up & among;
+    unavailable -=
+        ObservedSets::of(tables, &id, &unavailable)?.settled_on(deployment.stable.as_ref());
+    if let Some(restart) = deployment.open_restart() {
+        unavailable |= (&restart.batch & among) - batch_answers(restart, tables, &id)?.healthy;
+    }
+    Ok(unavailable)
+}
+
+/// The targets of a batch, grouped by their answer to a restart. Reports from before the restart do
+/// not count, although they name the same release.
+#[derive(Default)]
+pub(crate) struct BatchAnswers {
+    pub healthy: RoaringBitmap,
+    pub failing: RoaringBitmap,
+}
+
+/// Reads the progress of the restart's current batch.
+pub(crate) fn batch_answers<T: ReadTables>(
+    restart: &Restart,
+    tables: &T,
+    deployment: &DeploymentId,
+) -> Result<BatchAnswers, TablesError> {
+    let mut answers = BatchAnswers::default();
+    for (chunk, targets) in chunks_of(&restart.batch) {
+        let observed = ObservedTargets::load(tables, chunk, deployment)?;
+        let answered = targets & observed.answered_restarts.with(&restart.number);
+        answers.healthy |= (answered & observed.settled).bitmap(chunk);
+        answers.failing |= (answered & observed.failing).bitmap(chunk);
+    }
+    Ok(answers)
+}
 
 /// The environment's `members` that are at risk because of this rollout or of the one that it
 /// preempted. Targets that cannot be changed do not count, so that they do not hold up the others.
@@ -134,12 +188,22 @@ pub fn violation(
         // unavailable than allowed.
         return None;
     }
-    let max = u64::from(max_unavailable(rollout));
-    if at_risk.len() > max {
-        return Some(AvailabilityViolation::Targets { unavailable: at_risk.len(), max });
+    let zones = if rollout.plan.spread_zone { zones_of(rollout, at_risk) } else { Vec::new() };
+    exceeded(at_risk, max_unavailable(rollout), &zones)
+}
+
+/// The limit, if any, that the `unavailable` targets exceed. `zones` groups them by zone, and is
+/// empty if they may be in several.
+pub(crate) fn exceeded(
+    unavailable: &RoaringBitmap,
+    max_unavailable: u32,
+    zones: &[RoaringBitmap],
+) -> Option<AvailabilityViolation> {
+    let max = u64::from(max_unavailable);
+    if unavailable.len() > max {
+        return Some(AvailabilityViolation::Targets { unavailable: unavailable.len(), max });
     }
-    let zones = zones_of(rollout, at_risk).len() as u64;
-    (rollout.plan.spread_zone && zones > 1).then_some(AvailabilityViolation::Zones(zones))
+    (zones.len() > 1).then_some(AvailabilityViolation::Zones(zones.len() as u64))
 }
 
 #[cfg(test)]
