@@ -50,6 +50,7 @@ mod masking;
 mod members;
 mod network;
 mod notifications;
+mod old_copies;
 mod once;
 mod outage;
 mod ownership;

@@ -242,6 +242,7 @@ pub fn documented() -> Vec<Documented> {
         of(ADMIN, routes!(instances::relabel)),
         of(ADMIN, routes!(lifecycle::rename_target)),
         of(ADMIN, routes!(lifecycle::remove_target)),
+        of(ADMIN, routes!(lifecycle::admit_target)),
         of(READ, routes!(lifecycle::leftovers)),
         of(FILTERED, routes!(runners::list)),
         of(FILTERED, routes!(runners::get)),

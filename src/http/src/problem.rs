@@ -208,6 +208,9 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::CleaningUp(_)
         | Rejection::NotDeployed { .. }
         | Rejection::NotCordoned(_)
+        | Rejection::TargetRemoved(_)
+        | Rejection::RemovedBeforeRestore(_)
+        | Rejection::NotRemoved(_)
         | Rejection::Needed { .. } => StatusCode::CONFLICT,
     }
 }

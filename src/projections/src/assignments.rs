@@ -17,6 +17,7 @@ use swell_records::{
         Environment, EnvironmentMembers, PortLeases, Target, chunk::chunk_of,
         observation::AssignedBy,
     },
+    placement::Fence,
     release::{Artifact, Release, release_key},
     rollout::{Deployment, OpenRollout, Rollout},
     tables::{ReadTables, Scan, TablesError, key},
@@ -194,6 +195,8 @@ pub struct Assignments {
     rollouts: BTreeMap<RolloutId, Rollout>,
     /// [`Deployment::keeping`] of the deployments for which it is not empty.
     keeping: BTreeMap<DeploymentId, RoaringBitmap>,
+    /// The fences that are not empty.
+    fences: BTreeMap<DeploymentId, Fence>,
     /// Names by target number.
     targets: Vec<Option<TargetName>>,
     /// Port leases by chunk, in the order of their keys.
@@ -238,6 +241,7 @@ impl Assignments {
             }
             let key = (record.environment.clone(), record.pipeline.clone());
             all.set_keeping(record.id(), record.keeping());
+            all.set_fence(record.id(), &record.fence);
             all.put_deployment(record);
             all.assign(tables, &key)?;
         }
@@ -308,6 +312,11 @@ impl Assignments {
             }
         }
 
+        for (id, fence) in self.fences.iter().filter(|(_, it)| it.targets.contains(target)) {
+            releases.retain(|(deployment, _)| *deployment != id);
+            assigned_by.insert(id.clone(), fence.step());
+        }
+
         let leases = self.leases.get(&chunk_of(target)).map_or(&[][..], Vec::as_slice);
         let keeping = self.keeping.iter().filter(|(_, targets)| targets.contains(target));
         Some(Assigned {
@@ -369,6 +378,19 @@ impl Assignments {
             self.keeping.insert(id, targets);
         }
         moved
+    }
+
+    /// Replaces the fence of a deployment, and returns the targets for which that changes anything.
+    fn set_fence(&mut self, id: DeploymentId, fence: &Fence) -> RoaringBitmap {
+        let before = self.fences.remove(&id).unwrap_or_default();
+        if !fence.is_empty() {
+            self.fences.insert(id, fence.clone());
+        }
+        if before.number == fence.number {
+            before.targets ^ &fence.targets
+        } else {
+            before.targets | &fence.targets
+        }
     }
 
     fn set_name(&mut self, target: u32, name: Option<TargetName>) {

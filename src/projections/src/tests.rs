@@ -213,7 +213,10 @@ impl History {
                 why: None,
                 allow_outage: true,
             }),
-            1 => self.attempt(FleetAction::Remove { name: info(target).name }),
+            1 => {
+                self.attempt(FleetAction::Remove { name: info(target).name });
+                self.attempt(FleetAction::Admit { name: info(target).name });
+            }
             2 => self.attempt(EnvironmentAction::Undeploy {
                 name: name("production"),
                 pipeline: name("shop"),

@@ -12,7 +12,8 @@ use swell_values::{digest::Digest, ids::DeploymentId};
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 
 impl Pipeline {
-    /// Parks the releases that have run here, if this target holds data of the deployment.
+    /// Parks the releases that have run here, if this target holds data of the deployment, or
+    /// stops it only for a fence.
     pub(super) async fn park(&mut self) {
         let activated = self.journal.activated.iter();
         let releases = Vec::from_iter(activated.map(|one| (*one, self.release_dir(*one))));
@@ -20,8 +21,9 @@ impl Pipeline {
         let context = Arc::clone(&self.context);
         let id = self.name.clone();
         let parked = releases.clone();
+        let is_fenced = self.is_fenced();
         best_effort(move || {
-            if parked.is_empty() || !context.host.confinement.holds_data(&id) {
+            if parked.is_empty() || !(is_fenced || context.host.confinement.holds_data(&id)) {
                 return Ok(());
             }
             context.parked.park(&id, &parked, layers)

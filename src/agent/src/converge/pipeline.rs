@@ -229,6 +229,7 @@ impl Pipeline {
         View {
             now: self.context.now(),
             desired: &self.desired,
+            is_fenced: self.is_fenced(),
             journal: &self.journal,
             observed: &self.observed,
             on_disk: &self.on_disk,
@@ -243,6 +244,11 @@ impl Pipeline {
             ports_elsewhere: &self.ports_elsewhere,
             port_range: self.context.host.info.ports,
         }
+    }
+
+    /// Whether the target is behind the deployment's fence, which is a restart without a release.
+    pub(super) fn is_fenced(&self) -> bool {
+        self.desired == Desired::Nothing && matches!(self.assigned_by, Some(AssignedBy::Restart(_)))
     }
 
     /// Whether secrets must be fetched for `release`. A return to the kept release needs no new

@@ -67,6 +67,10 @@ pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
             Process::Down { .. } if alarm.is_due(observed.retry_at) => {
                 return Some(Step::Forget(instance.id));
             }
+            // No gateway routes to it, and whatever it still did could be lost.
+            Process::Up { stopping: false, .. } if view.is_fenced => {
+                return Some(Step::Stop(instance.id));
+            }
             Process::Up { stopping: false, .. } if awaits_confirmation(instance) => {
                 if observed.confirmed {
                     return Some(Step::Drain(instance.id));

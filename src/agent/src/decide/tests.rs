@@ -165,6 +165,7 @@ impl World {
         View {
             now: self.now,
             desired: &self.desired,
+            is_fenced: false,
             journal: &self.journal,
             observed: &self.observed,
             lacks_layers: false,

@@ -123,6 +123,8 @@ pub(crate) struct View<'a> {
     /// The time of the decision, in monotonic milliseconds.
     pub now: u64,
     pub desired: &'a Desired,
+    /// Whether the instances must stop at once, because they may use an old copy of data.
+    pub is_fenced: bool,
     /// The services of the desired release that may not run on this target.
     pub refused: &'a BTreeMap<ServiceName, Refusal>,
     /// Whether the secrets of the desired release are still to be fetched.

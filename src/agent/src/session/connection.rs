@@ -16,7 +16,10 @@ use super::{
 use crate::{
     config::options::Timing, context::Context, converge::running, delivery::secrets::Secrets,
 };
-use swell_records::restore::{Inventory, flags_digest};
+use swell_records::{
+    placement::Fence,
+    restore::{Inventory, flags_digest},
+};
 use swell_session::{Client, ReconnectDelay, SessionError};
 use swell_values::digest::Digest;
 use swell_wire::{
@@ -68,6 +71,9 @@ pub(crate) async fn keep(
         let wait = wait_after(&error, lost_at.elapsed(), &context.timing, fastrand::f64());
         let retry_in_ms = wait.as_millis() as u64;
         match error {
+            error if error.is_removal() => {
+                tracing::error!(%error, retry_in_ms, "no session, stopping all instances")
+            }
             error if error.needs_change() => {
                 tracing::error!(%error, retry_in_ms, "no session, keeping instances running")
             }
@@ -209,7 +215,13 @@ async fn handle_message(
         }
         ServerToAgent::Refused(refusal) => {
             let info = Box::new(context.host.info.clone());
-            return Err(SessionEnd::Refused { server: server.to_owned(), refusal, info });
+            let end = SessionEnd::Refused { server: server.to_owned(), refusal, info };
+            if end.is_removal()
+                && let Some(before) = desired.take()
+            {
+                offer(all_fenced(before), offers, desired).await?;
+            }
+            return Err(end);
         }
         ServerToAgent::Busy { retry_after } => {
             return Err(SessionError::Busy { server: server.to_owned(), retry_after }.into());
@@ -246,6 +258,15 @@ async fn handle_message(
         ServerToAgent::Routed { sequence } => context.reports.routed(sequence),
     }
     Ok(())
+}
+
+/// What a removed target follows. Nobody sends it requests, but its workers would go on writing to
+/// data that may have a new home.
+fn all_fenced(mut desired: DesiredTarget) -> DesiredTarget {
+    let deployments = std::mem::take(&mut desired.deployments).into_keys();
+    let kept = std::mem::take(&mut desired.kept).into_keys();
+    desired.assigned_by.extend(deployments.chain(kept).map(|id| (id, Fence::default().step())));
+    desired
 }
 
 async fn offer(

@@ -1,6 +1,6 @@
 //! The reasons why an agent's session ends, with hints on how to fix them.
 
-use swell_records::fleet::TargetInfo;
+use swell_records::fleet::{RemovedTarget, TargetInfo};
 use swell_session::{SessionError, refusal_text};
 use swell_wire::protocol::Refusal;
 
@@ -16,6 +16,14 @@ pub(crate) enum SessionEnd {
 }
 
 impl SessionEnd {
+    /// Whether the server says that a person has removed this target.
+    pub fn is_removal(&self) -> bool {
+        let Self::Refused { refusal: Refusal::Rejected { code, .. }, .. } = self else {
+            return false;
+        };
+        code == RemovedTarget::REFUSAL_CODE
+    }
+
     /// Whether a person must change something before another try can succeed.
     pub fn needs_change(&self) -> bool {
         match self {
@@ -39,6 +47,7 @@ fn render(refusal: &Refusal, info: &TargetInfo) -> String {
              `ports`, or remove the old target with `swell fleet rm {by}`",
             info.ports.first, info.ports.last
         ),
+        Refusal::Rejected { code, reason } if code.contains("removed") => reason.clone(),
         other => refusal_text(other, "agent"),
     }
 }

@@ -77,9 +77,23 @@ impl From<&Consequence> for ConsequenceView {
             }
             Consequence::Abandoned(deployment) => {
                 let detail = format!(
-                    "{deployment} leaves the routes but keeps running there, unless `swell agent --drain` stops it"
+                    "{deployment} leaves the routes but keeps running there until the agent reaches a server"
                 );
                 ("abandoned", Some(&deployment.pipeline), detail)
+            }
+            Consequence::OnlyCopy { deployment, service, target } => {
+                let detail = format!(
+                    "{target} has the only copy of the data of {service} of {deployment}; the files \
+                     stay on its disk, and no other target gets them"
+                );
+                ("only_copy", Some(&deployment.pipeline), detail)
+            }
+            Consequence::Fenced(deployment) => {
+                let detail = format!(
+                    "all instances of {deployment} stop and start again, because they may be \
+                     connected to the old copy"
+                );
+                ("restarts", Some(&deployment.pipeline), detail)
             }
             Consequence::HistoryDeleted(pipeline) => {
                 let detail = format!(

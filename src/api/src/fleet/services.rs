@@ -223,4 +223,8 @@ pub struct MoveInstance {
     pub data: MovedData,
     /// Reason, recorded in the event log.
     pub why: Option<String>,
+    /// Goes ahead even if that discards a database file that an instance has written outside its
+    /// data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_data_loss: bool,
 }

@@ -78,6 +78,7 @@ pub(super) fn words(remedy: &Remedy) -> Words {
             run("cordon the target", format!("fleet cordon {target} --why TEXT"))
         }
         Remedy::Uncordon(target) => run("use the target again", format!("fleet uncordon {target}")),
+        Remedy::Admit(target) => run("let the target join again", format!("fleet admit {target}")),
         Remedy::Drain { target, allow_outage } => run(
             "stop the target's instances",
             format!("fleet drain {target}{}", flag("--allow-outage", *allow_outage)),

@@ -87,8 +87,13 @@ pub enum FleetCommand {
     },
     /// Renames a target while its agent is stopped; its instances keep serving
     Rename(change::RenameArgs),
-    /// Removes a target that is drained, cordoned or lost, once its agent is stopped
+    /// Removes a target that is drained, cordoned or lost, and keeps its agent from joining again
     Rm(change::RemoveArgs),
+    /// Lets a removed target join again
+    Admit {
+        /// Name of the removed target
+        name: String,
+    },
 }
 
 /// `swell fleet ls`
@@ -137,6 +142,12 @@ pub async fn run(context: &Context, command: FleetCommand) -> Result<Exit> {
             Change::new("relabel", Kind::Target, &name, request).run(context, flags).await
         }
         FleetCommand::Rename(args) => change::rename(context, Kind::Target, args).await,
+        FleetCommand::Admit { name } => {
+            let answer = client.send(api::admit_target(&name)).await?;
+            let text = || format!("admitted target {name}; a running agent joins within a minute");
+            context.output.result(&answer.value, text)?;
+            Ok(Exit::Done)
+        }
         FleetCommand::Rm(args) => {
             change::remove(context, Kind::Target, args, api::remove_target).await
         }

@@ -54,6 +54,9 @@ pub struct MoveArgs {
     /// Start without data; the old directories are not deleted
     #[arg(long, group = "contents")]
     pub empty: bool,
+    /// Go ahead even if that discards a database file that is outside the service's data
+    #[arg(long)]
+    pub allow_data_loss: bool,
     #[command(flatten)]
     pub common: InstanceArgs,
 }
@@ -102,7 +105,7 @@ pub async fn scale(context: &Context, args: ScaleArgs) -> Result<Exit> {
 
 /// Binds the instance to its new target, and waits until it serves.
 pub async fn move_instance(context: &Context, args: MoveArgs) -> Result<Exit> {
-    let MoveArgs { pipeline, service, to, from, copied, common, .. } = args;
+    let MoveArgs { pipeline, service, to, from, copied, allow_data_loss, common, .. } = args;
     let changed = Changed::find(context, &common, &pipeline, [&service].into_iter()).await?;
 
     let data = if copied { MovedData::Copied } else { MovedData::Empty };
@@ -113,6 +116,7 @@ pub async fn move_instance(context: &Context, args: MoveArgs) -> Result<Exit> {
         from: parse_optional(from)?,
         to: parse(&to)?,
         data,
+        allow_data_loss,
         why: common.why.clone(),
     };
     let request = api::move_instance(&changed.environment, &body);

@@ -366,6 +366,7 @@ const RUNS: &[&[&str]] = &[
     &["fleet", "drain", "web-1"],
     &["fleet", "rename", "web-1", "db-1"],
     &["fleet", "rm", "web-1", "--yes"],
+    &["fleet", "admit", "web-1"],
     &[
         "env",
         "create",

@@ -97,6 +97,11 @@ pub fn remove_target(name: &str) -> Request<ImpactView> {
     Request::delete("/v1/targets/{name}", &[name])
 }
 
+/// Lets an agent join under the name of a removed target.
+pub fn admit_target(name: &str) -> Request<ImpactView> {
+    Request::post("/v1/targets/{name}/admit", &[name])
+}
+
 /// Shows a target with its last report about each deployment.
 pub fn get_target(name: &str) -> Request<TargetView> {
     Request::get("/v1/targets/{name}", &[name])

@@ -47,7 +47,7 @@ pub use environments::{
     scale_services, undeploy_pipeline, unfreeze_environment,
 };
 pub use fleet::{
-    cordon_target, drain_target, edit_runner, get_certificate, get_default_authority,
+    admit_target, cordon_target, drain_target, edit_runner, get_certificate, get_default_authority,
     get_peer_ports, get_runner, get_target, list_certificates, list_gateways, list_runners,
     list_targets, relabel_target, remove_certificate, remove_default_authority, remove_gateway,
     remove_runner, remove_target, rename_target, request_certificate, set_default_authority,

@@ -31,8 +31,8 @@ pub async fn scale(
     change.make(Action::with_data_loss(scale, allow_data_loss)).await
 }
 
-/// Binds an instance with data to another target, once it has stopped or its target is removed. No
-/// data is copied or deleted.
+/// Binds an instance with data to another target, once it has stopped or its target is lost or
+/// removed. No data is copied or deleted.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/move", operation_id = "moveInstance", tag = "environments",
     params(("name" = String, Path), DryRun), request_body = MoveInstance, responses((status = OK, body = ImpactView)),
@@ -40,11 +40,13 @@ pub async fn scale(
 pub async fn move_instance(
     change: Change,
     At(environment): At<EnvironmentName>,
-    Body(MoveInstance { pipeline, service, from, to, data, why }): Body<MoveInstance>,
+    Body(MoveInstance { pipeline, service, from, to, data, why, allow_data_loss }): Body<
+        MoveInstance,
+    >,
 ) -> Impact {
     let deployment = DeploymentId { pipeline, environment };
     let request = DataMove { deployment, service, from, to, data, why };
-    change.make(PlacementAction::Move(request)).await
+    change.make(Action::with_data_loss(PlacementAction::Move(request), allow_data_loss)).await
 }
 
 /// Changes the labels of a target. Its agent keeps running, with the same settings and token.

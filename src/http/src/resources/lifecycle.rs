@@ -320,14 +320,24 @@ pub async fn rename_target(
     change.rename(&rename, |to| FleetAction::Rename { name, to }).await
 }
 
-/// Removes a target that is drained, cordoned or lost. Its agent must be stopped. If an agent with
-/// the same name connects later, it joins as a new target.
+/// Removes a target that is drained, cordoned or lost. Its agent must be stopped. No agent can join
+/// under its name until the name is admitted.
 #[utoipa::path(
     delete, path = "/v1/targets/{name}", operation_id = "removeTarget", tag = "fleet",
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
 )]
 pub async fn remove_target(change: Change, At(name): At<TargetName>) -> Impact {
     change.make(FleetAction::Remove { name }).await
+}
+
+/// Lets an agent join under the name of a removed target. It becomes a new target, and first stops
+/// all that it still runs.
+#[utoipa::path(
+    post, path = "/v1/targets/{name}/admit", operation_id = "admitTarget", tag = "fleet",
+    params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
+)]
+pub async fn admit_target(change: Change, At(name): At<TargetName>) -> Impact {
+    change.make(FleetAction::Admit { name }).await
 }
 
 /// Shows the work that remains after an undeploy, a drain, a rename or a removal of the named

@@ -7,6 +7,7 @@ use roaring::RoaringBitmap;
 use swell_records::{
     cluster::Cluster,
     fleet::{Environment, PortLeases, Target, chunk::chunk_of, members, observation::AssignedBy},
+    placement::Fence,
     release::{Artifact, Release, release_key},
     restore::Restore,
     rollout::{Deployment, Purpose, Rollout},
@@ -140,6 +141,8 @@ pub struct DesiredReader<'t, T> {
     tables: &'t T,
     state_version: StateVersion,
     environments: Vec<InEnvironment>,
+    /// The fences that are not empty.
+    fences: Vec<(DeploymentId, Fence)>,
     /// Releases as they run in an environment, without the ports that each target chooses.
     releases: BTreeMap<(EnvironmentName, ReleaseId), Option<DesiredRelease>>,
 }
@@ -162,7 +165,13 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
             let members = members(tables, &environment)?;
             environments.push(InEnvironment { environment, members, deployments: None });
         }
-        Ok(Self { tables, state_version, environments, releases: BTreeMap::new() })
+        let mut fences = Vec::new();
+        tables.for_each(Scan::all(), |deployment: Deployment| {
+            if !deployment.fence.is_empty() {
+                fences.push((deployment.id(), deployment.fence));
+            }
+        })?;
+        Ok(Self { tables, state_version, environments, fences, releases: BTreeMap::new() })
     }
 
     /// Desired state of `target`.
@@ -208,6 +217,12 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                     deployments.insert(deployment.id(), release.with_ports(leased));
                 }
             }
+        }
+
+        // A fence comes before every assignment, and also holds outside the environment.
+        for (id, fence) in self.fences.iter().filter(|(_, it)| it.targets.contains(target.index)) {
+            deployments.remove(id);
+            steps.insert(id.clone(), fence.step());
         }
 
         Ok(DesiredTarget {

@@ -20,6 +20,7 @@
 //! - `branches`, `push`: the refs of a pipeline, and which pushes are built
 //! - `data_at_risk`: the database files that instances would lose, and what is refused for them
 //! - `detachment`: the deployments that a restored cluster leaves alone
+//! - `fence`: keeps users away from the old copy of data that has moved
 //! - `instances`, `port_leases`, `labels`: the addresses, ports and labels of targets
 //! - `names`: what the services of a deployment can call by name
 //! - `remedy`: the command that a remedy stands for
@@ -45,6 +46,7 @@ pub mod detachment;
 pub mod distribution;
 pub mod domain;
 pub mod failing_requests;
+mod fence;
 pub mod flag;
 pub mod fleet;
 mod gateway;

@@ -51,6 +51,12 @@ pub enum Check {
     ReportOrder,
     /// An instance with data runs only on the target to which it is bound.
     DataStays,
+    /// A target that may run an old copy of data gets no requests until it has stopped that copy.
+    OldCopyFenced,
+    /// The instances that may be connected to an accessory's old copy are stopped too.
+    UsersFenced,
+    /// A removed target does not join again until a person admits it.
+    RemovedStaysOut,
     /// An instance that has lost its place runs until its replacement serves.
     Handover,
     /// A deploy waits for its accessories.

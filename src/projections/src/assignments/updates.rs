@@ -13,6 +13,7 @@ use super::{
 use swell_records::{
     change::Change,
     fleet::{PortLeases, chunk::TargetChunk},
+    placement::Fence,
     rollout::{ChunkSets, Rollout, RolloutHead},
     tables::{Key, KeyPart, Table},
 };
@@ -57,6 +58,7 @@ impl Assignments {
                     *changed |= &restart.batch;
                 }
                 *changed |= self.set_keeping(record.id(), record.keeping());
+                *changed |= self.set_fence(record.id(), &record.fence);
                 self.put_deployment(Arc::clone(record));
             }
             Change::Rollout(head) => self.set_head(head, stale),
@@ -181,6 +183,7 @@ impl Assignments {
         let Ok(environment) = environment.parse::<EnvironmentName>() else { return };
         let Ok(pipeline) = pipeline.parse::<PipelineName>() else { return };
         let id = DeploymentId::new(&pipeline, &environment);
+        *changed |= self.set_fence(id.clone(), &Fence::default());
         *changed |= self.set_keeping(id, RoaringBitmap::new());
         let place: Option<&mut AssignedEnvironment> = self.environments.get_mut(&environment);
         let gone = place.and_then(|place| place.deployments.remove(&pipeline));

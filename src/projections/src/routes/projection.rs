@@ -144,6 +144,8 @@ struct Deployed {
     detachment: Option<Box<Detachment>>,
     /// The targets that have reported since it was detached.
     reported: RoaringBitmap,
+    /// The targets that get no requests, whatever they report.
+    fenced: RoaringBitmap,
 
     stable: Option<ReleaseId>,
     rollout: Option<RolloutId>,
@@ -214,7 +216,10 @@ impl Routes {
 
             let is_kept =
                 split.as_ref().is_some_and(|split| split.keeps(&service.service, release));
-            let is_routed = |(_, observed): &(u32, &Observed)| is_kept || !observed.is_warm;
+            let is_routed = |(target, observed): &(u32, &Observed)| {
+                let is_fenced = deployed.is_some_and(|known| known.fenced.contains(*target));
+                !is_fenced && (is_kept || !observed.is_warm)
+            };
             list.extend(by_target.filter(is_routed).filter_map(candidate));
         }
 
@@ -309,7 +314,8 @@ impl Routes {
         let Some(&target) = self.numbers.get(&instance.target) else {
             return Whereabouts::Unreported;
         };
-        if self.targets.get(target as usize).is_none_or(Option::is_none) {
+        let is_fenced = self.deployed(service).is_some_and(|known| known.fenced.contains(target));
+        if is_fenced || self.targets.get(target as usize).is_none_or(Option::is_none) {
             return Whereabouts::Settled;
         }
         let deployed = self.deployed(service).filter(|known| known.reported.contains(target));

@@ -29,7 +29,8 @@ use swell_records::{
     flag::{FlagAction, FlagEdit, FlagSet},
     fleet::{
         Environment, EnvironmentMembers, LostTargets, ObservedTargets, PortLeases, Presence,
-        RegisteredGateway, Target, TargetAttributes, TargetByAddress, TargetByName, TargetsByLabel,
+        RegisteredGateway, RemovedTarget, Target, TargetAttributes, TargetByAddress, TargetByName,
+        TargetsByLabel,
         chunk::TargetChunk,
         observation::{Observation, Progress},
         outdated::OutdatedMachines,
@@ -136,6 +137,7 @@ macro_rules! of_table {
             Table::EnvironmentMembers => $function::<EnvironmentMembers>($argument),
             Table::Targets => $function::<Target>($argument),
             Table::TargetsByName => $function::<TargetByName>($argument),
+            Table::RemovedTargets => $function::<RemovedTarget>($argument),
             Table::Presence => $function::<Presence>($argument),
             Table::Deployments => $function::<Deployment>($argument),
             Table::DeploymentsByPipeline => $function::<DeploymentByPipeline>($argument),
@@ -273,6 +275,7 @@ fn print_golden() {
 
     world.tables.put(&cache::BuildByInputs { inputs, build: live }).unwrap();
     world.request(3);
+    world.put(&RemovedTarget { name: name("web-9"), generation: 1, is_admitted: false });
     world.put(&OutdatedMachines { targets: [1].into(), ..Default::default() });
     let authority = certificate::Authority {
         directory: "https://ca.example.com/dir".into(),

@@ -13,6 +13,7 @@ use swell_records::{
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
     fleet::observation::InstanceWarning,
+    placement::OldCopy,
 };
 use swell_rules::{
     condition::{Cause, Finding},
@@ -60,6 +61,29 @@ pub fn describe(finding: Finding, now: Timestamp) -> Condition {
     let Wording { summary, detail, remedy } = wording(&finding, now);
     let Finding { id, kind, subject, pipeline, count, .. } = finding;
     Condition { id, kind, subject, pipeline, count, summary, detail, remedy }
+}
+
+fn of_old_copy(deployment: &DeploymentId, copy: &OldCopy) -> Wording {
+    let OldCopy { service, name, .. } = copy;
+    let DeploymentId { pipeline, environment } = deployment;
+    let since = utc(copy.silent_since);
+    let detail = match copy.stopped_at {
+        Some(at) => format!("it may have been written to between {since} and {}", utc(at)),
+        None => format!("it may have been written to since {since}, and may still run"),
+    };
+    Wording::new(
+        format!("Service {service} of {} has an old copy on {name}", named(deployment)),
+        format!(
+            "save what the new copy lacks from {name}, by default in \
+             /var/lib/swell/data/{pipeline}~{environment}"
+        ),
+    )
+    .detail(detail)
+}
+
+fn utc(at: Timestamp) -> String {
+    let at = jiff::Timestamp::from_millisecond(at.0 as i64).unwrap_or_default();
+    at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
 fn of_warning(service: &str, warning: &InstanceWarning, targets: &str) -> Wording {
@@ -155,6 +179,7 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
             warning,
             &reason::targets(targets),
         ),
+        Cause::OldCopy { deployment, copy } => of_old_copy(deployment, copy),
         Cause::IsolationReduced(targets) => reduced_isolation(&reason::targets(targets)),
         Cause::DiskFull(targets) => Wording::new(
             format!("The disk is full on {}", reason::targets(targets)),

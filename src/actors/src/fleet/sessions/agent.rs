@@ -296,6 +296,13 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
         })) => {
             return refused(Refusal::AddressInUse { by });
         }
+        Err(ProposeError::Rejected(
+            rejection @ (Rejection::TargetRemoved(_) | Rejection::RemovedBeforeRestore(_)),
+        )) => {
+            // The reason has the way back, because older agents know none for this code.
+            let reason = format!("{rejection}; let it join again with `swell fleet admit {name}`");
+            return refused(Refusal::Rejected { code: rejection.code().to_owned(), reason });
+        }
         Err(ProposeError::Rejected(rejection)) if !rejection.retryable() => {
             return refused(Refusal::Rejected {
                 code: rejection.code().to_owned(),

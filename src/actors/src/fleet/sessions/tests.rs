@@ -608,7 +608,7 @@ async fn slow_gateway_keeps_departures_waiting_until_it_confirms() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn agent_whose_target_is_removed_joins_anew() {
+async fn agent_whose_target_is_removed_joins_anew_once_it_is_admitted() {
     let server = Server::start().await;
     let mut agent = server.admit(hello("a", 1)).await;
     server.recorded([0]).await;
@@ -631,6 +631,14 @@ async fn agent_whose_target_is_removed_joins_anew() {
     }
 
     assert_eq!(agent.receive().await, None, "it serves a target that is gone");
+    let answer = server.connect(hello("a", 1)).receive().await;
+    let Some(ServerToAgent::Refused(Refusal::Rejected { code, reason })) = answer else {
+        panic!("{answer:?}")
+    };
+    assert_eq!(code, swell_records::fleet::RemovedTarget::REFUSAL_CODE);
+    assert!(reason.contains("`swell fleet admit web-1`"), "{reason}");
+
+    server.apply(FleetAction::Admit { name: info(1).name }).await.unwrap();
     let mut again = server.connect(hello("a", 1));
     again.welcome().await;
     server.recorded([1]).await;

@@ -139,3 +139,11 @@ fn departure_is_confirmed_by_the_report_that_shows_it_or_a_later_one() {
     );
     assert!(is_confirmed(Departure::Immediate, 5, at(0, 0)));
 }
+
+#[test]
+fn fenced_instance_stops_without_a_confirmation_or_a_drain() {
+    let mut world = World::serving(1);
+    world.desire(Desired::Nothing);
+    world.take(Step::Leave(1));
+    assert_eq!(next(&View { is_fenced: true, ..world.view() }), Next::Do(Step::Stop(1)));
+}

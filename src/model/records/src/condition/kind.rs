@@ -42,6 +42,8 @@ pub enum ConditionKind {
     DiskFull,
     /// A service keeps data where it is lost when the instance stops.
     DataAtRisk,
+    /// Data was moved from an unreachable target, where it may have changed since.
+    OldCopy,
     /// An instance has filled its writable layer.
     LayerFull,
     /// Some agents may not give instances their own process namespaces.

@@ -371,6 +371,8 @@ names! {
     TargetRenamed => "target.renamed",
     /// A target was removed from the fleet.
     TargetRemoved => "target.removed",
+    /// A removed target was allowed to join again.
+    TargetAdmitted => "target.admitted",
     /// A runner registered for the first time, or with changed properties.
     RunnerRegistered => "runner.registered",
     /// A runner got other labels, or was drained or resumed.

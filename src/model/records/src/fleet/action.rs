@@ -138,8 +138,11 @@ pub enum FleetAction {
     /// Rejected while the target's agent is connected.
     Rename { name: TargetName, to: TargetName },
     /// Removes a target with its reports, its reserved ports and its membership. Proposed by users.
-    /// Rejected unless the target's agent is disconnected and the target is lost or cordoned.
+    /// Rejected unless the target's agent is disconnected and the target is lost or cordoned. No
+    /// agent may then join under its name.
     Remove { name: TargetName },
+    /// Lets an agent join under the name of a removed target: `target.admitted`. Proposed by users.
+    Admit { name: TargetName },
     /// Declares targets lost until they connect again: `fleet.lost-targets-changed`. Proposed by
     /// the leader once their agents have been disconnected for `fleet::TARGET_GRACE`.
     /// Skips targets that are connected.

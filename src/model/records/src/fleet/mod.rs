@@ -9,6 +9,7 @@ mod membership;
 pub mod observation;
 pub mod observed;
 pub mod outdated;
+mod removed;
 mod selector;
 mod state;
 
@@ -21,6 +22,7 @@ pub use self::{
         members_in_chunks, servers_of, target_of, target_state,
     },
     observed::{InstanceTally, ObservedSets, ObservedTargets},
+    removed::RemovedTarget,
     selector::selected,
     state::{
         CACHE_LABEL, Environment, EnvironmentEdit, EnvironmentMembers, Freeze, LABELS_MAX,

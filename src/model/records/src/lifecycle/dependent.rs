@@ -50,8 +50,17 @@ pub enum Consequence {
         pipeline: PipelineName,
         rollout: RolloutId,
     },
-    /// Instances on a removed target are taken out of the routes, but nothing stops them.
+    /// Instances on a removed target are taken out of the routes, and run until its agent reaches
+    /// a server.
     Abandoned(DeploymentId),
+    /// A target that is removed has the only copy of an instance's data.
+    OnlyCopy {
+        deployment: DeploymentId,
+        service: ServiceName,
+        target: TargetName,
+    },
+    /// All instances stop and start again, because they may be connected to an old copy of data.
+    Fenced(DeploymentId),
     /// The pipeline's builds, rollouts, releases and artifacts are deleted.
     HistoryDeleted(PipelineName),
     /// This many refs of the repository are deleted, together with their commits.
@@ -110,6 +119,8 @@ impl Consequence {
             | DataForgotten { .. }
             | RolloutStranded { .. }
             | Abandoned(_)
+            | OnlyCopy { .. }
+            | Fenced(_)
             | HistoryDeleted(_)
             | RefsDeleted(_)
             | SecretDeleted(_)

@@ -12,7 +12,7 @@ pub enum PlacementAction {
     /// `environment.service-scaled`, `environment.instances-moved`.
     Scale { deployment: DeploymentId, instances: BTreeMap<ServiceName, u32>, why: Option<String> },
     /// Binds an instance with data to another target: `environment.data-moved`. Rejected unless the
-    /// old instance has stopped, or its target is removed.
+    /// old instance has stopped, or its target is lost or removed.
     Move(DataMove),
     /// Takes the leaving targets that have handed over their instances out of the environment.
     /// Appends no event of its own. Proposed by the leader.

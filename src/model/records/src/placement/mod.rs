@@ -3,6 +3,7 @@
 mod action;
 mod binding;
 mod counts;
+mod fence;
 mod rejection;
 pub mod state;
 
@@ -10,6 +11,7 @@ pub use self::{
     action::{DataMove, MovedData, PlacementAction},
     binding::{Binding, BoundData},
     counts::Counts,
+    fence::{Fence, OldCopy},
     rejection::{FileAtRisk, PlacementRejection, StillRuns},
     state::{Absence, Demand, INSTANCES_PER_TARGET_MAX, PlacedService, Placement, Shortfall},
 };

@@ -337,6 +337,13 @@ pub enum Rejection {
     /// Only a cordoned or lost target can be removed.
     #[error("{0} is neither cordoned nor lost")]
     NotCordoned(Subject),
+    #[error("target {0} was removed from the fleet")]
+    TargetRemoved(TargetName),
+    /// The removal is known only from a backup.
+    #[error("target {0} was removed from the fleet before the cluster was restored")]
+    RemovedBeforeRestore(TargetName),
+    #[error("no removed target is named {0}")]
+    NotRemoved(TargetName),
     /// Another target at the same address has an overlapping port range.
     #[error("{address} with ports {first}-{last} belongs to {holder}")]
     AddressInUse {
@@ -437,6 +444,9 @@ impl Rejection {
             Rejection::NotDeployed { .. } => "not_deployed",
             Rejection::AgentConnected(_) => "agent_connected",
             Rejection::NotCordoned(_) => "not_cordoned",
+            Rejection::TargetRemoved(_) => "target_removed",
+            Rejection::RemovedBeforeRestore(_) => "removed_before_restore",
+            Rejection::NotRemoved(_) => "not_removed",
             Rejection::AddressInUse { .. } => "address_in_use",
             Rejection::NoFreePorts { .. } => "no_free_ports",
             Rejection::FixedPortInRange { .. } => "fixed_port_in_range",

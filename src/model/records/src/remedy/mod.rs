@@ -87,6 +87,8 @@ pub enum Remedy {
     LiftHold(DeploymentId),
     Cordon(TargetName),
     Uncordon(TargetName),
+    /// Lets a removed target join again.
+    Admit(TargetName),
     Drain {
         target: TargetName,
         allow_outage: bool,

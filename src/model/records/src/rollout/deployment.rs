@@ -19,7 +19,7 @@ use super::{
 use crate::{
     failing_requests::{FailingRequests, RequestFault},
     flag::watch::FlagWatch,
-    placement::Placement,
+    placement::{Fence, OldCopy, Placement},
     protection::Statement,
     release_content::ReleaseContent,
     restore::Detachment,
@@ -145,6 +145,12 @@ pub struct Deployment {
     /// does not change `revision`.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub data_at_risk: RoaringBitmap,
+    /// The targets that must stop their instances, because data has moved.
+    #[serde(default, skip_serializing_if = "Fence::is_empty")]
+    pub fence: Fence,
+    /// The data that was left on unreachable targets, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_copies: Vec<OldCopy>,
     /// The log index of its last change; 0 before it was first stored.
     #[serde(default)]
     pub revision: u64,
@@ -189,12 +195,15 @@ impl Deployment {
 
     /// The targets that run their release from before a restore whenever they are assigned none.
     /// After the first deploy, those are only the targets that it left out, such as cordoned ones.
+    /// No target keeps an old copy of data running.
     pub fn keeping(&self) -> RoaringBitmap {
+        let old_homes: RoaringBitmap = self.old_copies.iter().map(|copy| copy.target).collect();
+        let keepers = &self.keepers - (old_homes & &self.fence.targets);
         if self.is_detached() {
-            return self.keepers.clone();
+            return keepers;
         }
         let left_out = self.retained.iter().find(|(release, _)| release.is_none());
-        left_out.map(|(_, targets)| targets & &self.keepers).unwrap_or_default()
+        left_out.map(|(_, targets)| targets & keepers).unwrap_or_default()
     }
 
     /// Whether `target` is among [`Self::keeping`].
@@ -338,6 +347,8 @@ impl Deployment {
             detached: None,
             keepers: RoaringBitmap::new(),
             data_at_risk: RoaringBitmap::new(),
+            fence: Fence::default(),
+            old_copies: Vec::new(),
             revision: 0,
         }
     }

@@ -108,6 +108,8 @@ pub enum Table {
     Presence,
     /// Targets that the leader declared lost, by chunk of targets.
     LostTargets,
+    /// Targets that a person removed, by name.
+    RemovedTargets,
     /// Deployments, by environment and pipeline.
     Deployments,
     /// Environments in which a pipeline has a deployment.

@@ -48,6 +48,10 @@ pub fn effects<T: ReadTables>(
         let is_same = after.get::<Environment>(&environment.key())?.as_ref() == Some(&environment);
         for old in deployments_in(tables, &environment.name)? {
             let Some(new) = after.get::<Deployment>(&old.key())? else { continue };
+            let newly_fenced = &new.fence.targets - &old.fence.targets;
+            if new.is_in_use() && !connected_of(tables, &newly_fenced)?.is_empty() {
+                all.push(Consequence::Fenced(new.id()));
+            }
             if is_same && old.placement == new.placement {
                 continue;
             }

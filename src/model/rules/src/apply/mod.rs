@@ -5,6 +5,7 @@
 //! error.
 
 mod effects;
+mod fenced;
 #[cfg(test)]
 mod tests;
 
@@ -14,6 +15,7 @@ use swell_records::{
     idempotency::{
         IDEMPOTENCY_KEY_AGE_MAX, IDEMPOTENCY_KEYS_MAX, IdempotencyKeyByTime, IdempotencyRecord,
     },
+    placement::PlacementAction,
     rejection::{Rejection, RuleError},
     tables::{ReadTables, Record, Scan, Tables, TablesError, key, overlay::Overlay},
 };
@@ -163,7 +165,13 @@ fn dispatch<T: Tables>(
         Action::Team(action) => crate::team::apply::apply(context, action),
         Action::Task(action) => crate::task::apply::apply(context, action),
         Action::Protection(action) => crate::protection::apply::apply(context, action),
-        Action::Placement(action) => crate::placement::apply::apply(context, action),
+        Action::Placement(action) => {
+            let subject = crate::placement::apply::apply(context, action)?;
+            if let PlacementAction::Move(request) = action {
+                fenced::follow_move(context, &request.deployment)?;
+            }
+            Ok(subject)
+        }
         Action::Domain(action) => crate::domain::apply::apply(context, action),
         Action::Flag(action) => crate::flag::apply::apply(context, action),
         Action::AllowDataLoss(action) => {

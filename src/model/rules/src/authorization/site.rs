@@ -59,6 +59,7 @@ impl<T: ReadTables> Proposer<'_, T> {
             | FleetAction::Relabel { .. }
             | FleetAction::Rename { .. }
             | FleetAction::Remove { .. }
+            | FleetAction::Admit { .. }
             | FleetAction::DeclareLost { .. }
             | FleetAction::RecordPresence { .. }
             | FleetAction::RecordReports { .. }

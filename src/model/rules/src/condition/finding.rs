@@ -6,6 +6,7 @@ use swell_records::{
     condition::{Condition, ConditionKind},
     failing_requests::FailingRequests,
     fleet::observation::InstanceWarning,
+    placement::OldCopy,
     rollout::{PastRollout, TargetSample, watch::HoldCause},
     server::ServerInfo,
 };
@@ -62,6 +63,10 @@ pub enum Cause {
         service: ServiceName,
         warning: InstanceWarning,
         targets: TargetSample,
+    },
+    OldCopy {
+        deployment: DeploymentId,
+        copy: OldCopy,
     },
     IsolationReduced(TargetSample),
     Server {

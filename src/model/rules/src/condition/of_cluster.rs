@@ -57,6 +57,7 @@ pub fn find_in_state<T: ReadTables>(
     found.extend(of_outdated_machines(tables)?);
     found.extend(of_backups(&BackupStatus::load(tables)?, &servers, now));
     found.extend(of_tokens(tables, now)?);
+    tables.for_each(Scan::all(), |one| found.extend(of_deployments::old_copies(&one, now)))?;
     tables.for_each(Scan::all(), |one: HostCertificate| found.extend(of_certificate(one, now)))?;
     tables.for_each(Scan::all(), |failure: ActorFailure| found.extend(of_actor(failure)))?;
 

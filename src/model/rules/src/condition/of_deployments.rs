@@ -1,12 +1,13 @@
 //! Finds the conditions of a deployment in its health.
 
 use swell_records::{
-    condition::ConditionKind,
+    condition::{ConditionKind, kind::LISTED_FOR},
     fleet::observation::{Observation, observation_key},
     health::TargetHealth,
     rollout::{Deployment, RolloutState, TargetSample, watch::RecheckStage},
     tables::{ReadTables, TablesError},
 };
+use swell_values::units::Timestamp;
 
 use super::{Cause, Finding};
 use crate::{
@@ -147,4 +148,21 @@ fn failed_first_deploy(deployment: &Deployment, health: &DeploymentHealth) -> Op
     let id = deployment.id();
     let cause = Cause::FirstDeployFailed { deployment: id.clone(), rollout: last.clone() };
     Some(Finding::of_deployment(&id, "instances", ConditionKind::FirstDeployFailed, cause))
+}
+
+/// Warns of each old copy for a day after the move, and again for a day after it has stopped. Only
+/// then is it certain that no more is written to it, and that its machine can be reached.
+pub(super) fn old_copies(deployment: &Deployment, now: Timestamp) -> Vec<Finding> {
+    let id = deployment.id();
+    let mut found = Vec::new();
+    for copy in &deployment.old_copies {
+        let Some(moved_at) = copy.moved_at else { continue };
+        let last_news = moved_at.max(copy.stopped_at.unwrap_or(moved_at));
+        if now.since(last_news) < LISTED_FOR {
+            let aspect = format!("old-copy/{}/{}", copy.service, copy.name);
+            let cause = Cause::OldCopy { deployment: id.clone(), copy: copy.clone() };
+            found.push(Finding::of_deployment(&id, &aspect, ConditionKind::OldCopy, cause));
+        }
+    }
+    found
 }

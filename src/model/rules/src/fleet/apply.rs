@@ -30,14 +30,14 @@ use super::{
     drains,
     instance_events::InstanceEvents,
     join_apply::{enter_environments, join},
-    runner_apply,
+    removed, runner_apply,
     target_steps::{by_address, change_lost, forget_reports, lease_ports},
 };
 use crate::{
     context::{Context, invalid, touch},
     data_at_risk::RiskChanges,
     failing_requests::note_reboot,
-    gateway,
+    fence, gateway,
     placement::departures,
     port_leases,
     rollout::apply,
@@ -62,6 +62,7 @@ pub(crate) fn apply<T: Tables>(
         }
         FleetAction::Rename { name, to } => rename(context, name, to),
         FleetAction::Remove { name } => remove(context, name),
+        FleetAction::Admit { name } => removed::admit(context, name),
         FleetAction::DeclareLost { targets } => declare_lost(context, targets),
         FleetAction::RecordPresence { server, connected, disconnected } => {
             presence(context, *server, connected, disconnected)
@@ -135,8 +136,7 @@ fn declare_lost<T: Tables>(
 }
 
 /// Removes a target with its port leases, reports and memberships. Its number is never reused.
-/// Rejected while the target's agent is connected, because the agent would immediately join again
-/// as a new target.
+/// Rejected while the target's agent is connected, because a drain stops its instances gracefully.
 fn remove<T: Tables>(
     context: &mut Context<'_, T>,
     name: &TargetName,
@@ -152,6 +152,8 @@ fn remove<T: Tables>(
         TargetState::Disconnected | TargetState::Lost => {}
     }
 
+    removed::bar(context, name)?;
+    fence::before_removal(context, &target)?;
     forget_reports(context, target.index)?;
     let none = RoaringBitmap::new();
     let only = RoaringBitmap::from([target.index]);
@@ -191,6 +193,7 @@ fn rename<T: Tables>(
         return Err(Rejection::AgentConnected(former).into());
     }
 
+    removed::check_name(context, to)?;
     target.info.name = to.clone();
     target.revision = context.index;
     context.tables.put(&target)?;
@@ -298,6 +301,7 @@ fn report<T: Tables>(
     let mut observed = ObservedBatch::default();
     let mut events = InstanceEvents::default();
     let mut risks = RiskChanges::default();
+    let mut answers = fence::Answers::default();
     let mut rebooted = BTreeSet::new();
     for TargetReports { target, origin, reports } in
         targets.iter().filter(|target| known.contains(target.target))
@@ -323,6 +327,7 @@ fn report<T: Tables>(
             context.tables.put(&observation)?;
             observed.observe(context.tables, &observation)?;
             risks.observe(known.as_ref(), &observation);
+            answers.observe(&observation);
 
             let has_rebooted =
                 known.as_ref().is_some_and(|known| observation.shows_reboot_since(known));
@@ -337,6 +342,7 @@ fn report<T: Tables>(
     observed.save(context.tables)?;
     progress.save(context)?;
     risks.save(context.tables)?;
+    answers.save(context.tables, context.at)?;
     for id in &rebooted {
         note_reboot(context.tables, id, context.at)?;
     }

@@ -19,7 +19,10 @@ use swell_values::{
     subject::Subject,
 };
 
-use super::target_steps::{add_member, by_address, change_lost, forget_reports, lease_ports};
+use super::{
+    removed,
+    target_steps::{add_member, by_address, change_lost, forget_reports, lease_ports},
+};
 use crate::{
     context::{Context, invalid, touch},
     labels::{check_labels, check_property},
@@ -33,6 +36,7 @@ pub(super) fn join<T: Tables>(
     info: &TargetInfo,
 ) -> Result<Subject, RuleError> {
     check(info)?;
+    removed::check_name(context, &info.name)?;
     let subject = Subject::Target(info.name.clone());
     let known: Option<TargetByName> = context.tables.get(&key(info.name.as_str()))?;
     take_address(context, info, known.as_ref().map(|known| known.index))?;
@@ -180,6 +184,7 @@ fn new_target<T: Tables>(
     context.cluster.target_count += 1;
     context.tables.put(&TargetByName { name: info.name.clone(), index })?;
     context.created.push(Subject::Target(info.name.clone()));
+    removed::note_return(context, &info.name, index)?;
 
     let joined_at = context.at;
     let revision = context.index;

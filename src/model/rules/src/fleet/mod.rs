@@ -7,6 +7,7 @@ mod environment_changes;
 mod instance_events;
 mod join_apply;
 pub mod map;
+mod removed;
 mod returning;
 pub(crate) mod runner_apply;
 mod target_steps;

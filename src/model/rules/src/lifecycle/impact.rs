@@ -6,7 +6,9 @@ use swell_records::{
     build::PipelineLoad,
     command::Action,
     fleet::{
-        EnvironmentAction, FleetAction, Target, TargetByName, existing_of, observed::running_on,
+        EnvironmentAction, FleetAction, Target, TargetByName, existing_of,
+        observation::{Observation, observation_key},
+        observed::running_on,
     },
     lifecycle::{Blocker, Consequence},
     pipeline::{Pipeline, PipelineAction, PipelineEdit, Source},
@@ -20,7 +22,7 @@ use swell_records::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 use swell_values::{
-    ids::{DeploymentId, EnvironmentName, PipelineName},
+    ids::{DeploymentId, EnvironmentName, PipelineName, TargetName},
     subject::Subject,
 };
 
@@ -165,9 +167,7 @@ pub fn consequences<T: ReadTables>(
         }
         Action::Fleet(FleetAction::Remove { name }) => {
             if let Some(TargetByName { index, .. }) = tables.get(&key(name.as_str()))? {
-                found
-                    .all
-                    .extend(running_on(tables, index)?.into_iter().map(Consequence::Abandoned));
+                found.removal(name, index)?;
             }
         }
         _ => {}
@@ -207,6 +207,28 @@ impl<T: ReadTables> Found<'_, T> {
                 environment: environment.clone(),
                 pipeline: pipeline.clone(),
             });
+        }
+        Ok(())
+    }
+
+    fn removal(&mut self, name: &TargetName, index: u32) -> Result<(), TablesError> {
+        for deployment in self.tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
+            for (service, data) in &deployment.placement.data {
+                if data.on(index).is_some() {
+                    self.all.push(Consequence::OnlyCopy {
+                        deployment: deployment.id(),
+                        service: service.clone(),
+                        target: name.clone(),
+                    });
+                }
+            }
+        }
+        for id in running_on(self.tables, index)? {
+            // A target also holds the releases of which no instance is placed on it.
+            let seen: Option<Observation> = self.tables.get(&observation_key(&id, index))?;
+            if seen.is_some_and(|seen| !seen.report.instances.is_empty()) {
+                self.all.push(Consequence::Abandoned(id));
+            }
         }
         Ok(())
     }

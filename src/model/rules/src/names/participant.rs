@@ -106,7 +106,7 @@ fn only_target<T: ReadTables>(
         return Ok(None);
     }
 
-    let candidates = placed | &deployment.keepers;
+    let candidates = (placed | &deployment.keepers) - &deployment.fence.targets;
     let mut running = RoaringBitmap::new();
     for chunk in chunk_numbers(&candidates) {
         let observed = ObservedTargets::load(tables, chunk, &deployment.id())?;
@@ -150,7 +150,7 @@ fn address<T: ReadTables>(
     port: &PortName,
     targets: &[u32],
 ) -> Result<Option<SocketAddr>, TablesError> {
-    for &number in targets {
+    for &number in targets.iter().filter(|target| !deployment.fence.targets.contains(**target)) {
         let seen: Option<Observation> = tables.get(&observation_key(&deployment.id(), number))?;
         let mut instances = seen.iter().flat_map(|seen| &seen.report.instances);
 

@@ -3,16 +3,16 @@
 use roaring::RoaringBitmap;
 use swell_records::{
     event::{DataKey, EventKind},
-    fleet::{Target, connected_of, existing_of},
+    fleet::{Target, connected_of, existing_of, lost_of},
     placement::{Binding, BoundData, DataMove, MovedData, PlacementRejection, StillRuns},
     rejection::{InvalidValue, RuleError},
     rollout::Deployment,
     tables::{ReadTables, Tables, key},
 };
-use swell_values::{ids::ServiceName, subject::Subject};
+use swell_values::{ids::ServiceName, subject::Subject, units::Timestamp};
 
 use super::{Reported, live_services, pool::Pool, update};
-use crate::context::Context;
+use crate::{context::Context, fence};
 
 pub(super) fn apply<T: Tables>(
     context: &mut Context<'_, T>,
@@ -29,12 +29,22 @@ pub(super) fn apply<T: Tables>(
     let from = source(context, &deployment, request, &data, to.index)?;
     let former: Option<Target> = context.tables.get(&key(from))?;
 
+    // A lost or removed target cannot be asked to stop. Even a last report of "stopped" proves
+    // nothing, because the target may have started the instance again since.
+    let is_gone = former.is_none() || !lost_of(context.tables, &[from].into())?.is_empty();
+    let leaves_old_copy = is_gone && from != to.index;
+
     let subject = Subject::Environment(id.environment.clone());
     for service in sharing(&deployment, &data, from) {
-        if let Some(former) = &former {
-            check_stopped(context.tables, &deployment, &service, former, to.index)?;
+        match &former {
+            Some(former) if leaves_old_copy => {
+                fence::note_old_copy(context, &mut deployment, &service, former)?;
+            }
+            Some(former) => check_stopped(context.tables, &deployment, &service, former, to.index)?,
+            None => {}
         }
         check_destination(context.tables, &deployment, &service, from, &to)?;
+        date_old_copy(&mut deployment, &service, from, &to, context.at);
 
         let data = deployment.placement.data.entry(service.clone()).or_default();
         let binding = new_binding(data, from, request.data, context.index);
@@ -47,8 +57,29 @@ pub(super) fn apply<T: Tables>(
             .data(DataKey::Data, request.data.name())
             .why_given(request.why.as_ref());
     }
+    if leaves_old_copy {
+        for mut user in fence::around_old_copy(context, &mut deployment, from)? {
+            context.put_deployment(&mut user)?;
+        }
+    }
     update::deployment(context, &mut deployment)?;
     Ok(subject)
+}
+
+/// Notes when the copy on `from` became the old one. A copy on `to` is the current one again.
+fn date_old_copy(
+    deployment: &mut Deployment,
+    service: &ServiceName,
+    from: u32,
+    to: &Target,
+    now: Timestamp,
+) {
+    deployment.old_copies.retain(|copy| copy.service != *service || copy.name != to.info.name);
+    for copy in &mut deployment.old_copies {
+        if copy.service == *service && copy.target == from {
+            copy.moved_at = Some(now);
+        }
+    }
 }
 
 /// The target whose instance the request means.

@@ -282,7 +282,7 @@ fn data_on_one_target_does_not_follow_labels_or_a_new_selector() {
 }
 
 #[test]
-fn data_moves_only_once_its_instance_has_stopped_or_its_target_is_removed() {
+fn data_moves_only_once_its_instance_has_stopped_or_its_target_is_gone() {
     let mut world = deployed(3, DATA);
     let first = running(&world)[0];
     let second = (first + 1) % 3;
@@ -299,8 +299,9 @@ fn data_moves_only_once_its_instance_has_stopped_or_its_target_is_removed() {
     settle(&mut world);
     assert_eq!(running(&world), [second]);
 
-    lose(&mut world, second);
+    world.connect(1, &(world.members() - RoaringBitmap::from([second])));
     assert_eq!(world.refused(move_to(first, MovedData::Empty)), "instance_not_stopped");
+    lose(&mut world, second);
     world.ok(FleetAction::Remove { name: info(second).name });
     assert_eq!(web(&world).shortfall, Some(Shortfall::DataRemoved));
     world.ok(move_to(first, MovedData::Empty));

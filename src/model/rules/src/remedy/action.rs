@@ -106,6 +106,7 @@ fn as_given(remedy: Remedy) -> Option<Action> {
         }
         Remedy::Cordon(name) => FleetAction::Cordon { name, why: WHY.into() }.into(),
         Remedy::Uncordon(name) => FleetAction::Uncordon { name }.into(),
+        Remedy::Admit(name) => FleetAction::Admit { name }.into(),
         Remedy::Drain { target, allow_outage } => {
             FleetAction::Drain { name: target, why: None, allow_outage }.into()
         }

@@ -81,7 +81,7 @@ fn routes_of<T: ReadTables>(
     }
 
     let mut instances: BTreeMap<ServiceName, ByRelease> = BTreeMap::new();
-    let members = members(tables, &deployment.environment)?;
+    let members = members(tables, &deployment.environment)? - &deployment.fence.targets;
     for observation in tables.scan::<Observation>(
         &Scan::prefix(Key::all().then_deployment(&deployment.id())),
         SCAN_RECORDS_MAX,

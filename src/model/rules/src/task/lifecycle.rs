@@ -1,6 +1,7 @@
 //! Updates tasks when a rollout begins or ends a step, when a pipeline is undeployed, and when a
 //! pipeline or environment is renamed or removed.
 
+use roaring::RoaringBitmap;
 use swell_pipeline_file::Task;
 use swell_records::{
     event::{DataKey, EventKind},
@@ -158,6 +159,22 @@ pub(crate) fn suspend<T: Tables>(
             // Otherwise a run that ended after the backup would be repeated.
             run.settings.idempotent = false;
             context.tables.put(&run)?;
+        }
+    }
+    Ok(())
+}
+
+/// Stops the runs of a deployment that `targets` have started, or were told to start.
+pub(crate) fn stop_runs_on<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &DeploymentId,
+    targets: &RoaringBitmap,
+) -> Result<(), RuleError> {
+    let history = TaskHistory::load(context.tables, &deployment.pipeline, &deployment.environment)?;
+    for run in history.open_runs(context.tables)? {
+        let may_run = matches!(run.exit, None | Some(TaskExit::TargetLost));
+        if may_run && run.target_index().is_some_and(|target| targets.contains(target)) {
+            cancel(context, run)?;
         }
     }
     Ok(())

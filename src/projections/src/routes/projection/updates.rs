@@ -280,6 +280,13 @@ impl Routes {
             touched.services.extend(deployed.services.iter().map(key));
         }
 
+        if deployed.fenced != deployment.fence.targets {
+            deployed.fenced.clone_from(&deployment.fence.targets);
+            self.detached_changes += u64::from(deployed.detachment.is_some());
+            let key = |service| service_key(&deployment.pipeline, &deployment.environment, service);
+            touched.services.extend(deployed.services.iter().map(key));
+        }
+
         touched.rollouts.extend(deployed.rollout);
         deployed.stable = deployment.stable.clone();
         deployed.rollout = deployment.rollout;

@@ -261,6 +261,14 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
         world.ok(FleetAction::Cordon { name: name("web-3"), why: "its disk is replaced".into() });
         FleetAction::Uncordon { name: name("web-3") }.into()
     }),
+    ("admission", |world, _| {
+        world.put(&swell_records::fleet::RemovedTarget {
+            name: name("gone"),
+            generation: 1,
+            is_admitted: false,
+        });
+        FleetAction::Admit { name: name("gone") }.into()
+    }),
     ("restart of one target", |_, _| restart().into()),
     ("healing", |_, _| {
         EnvironmentAction::Heal {

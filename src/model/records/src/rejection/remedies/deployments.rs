@@ -90,7 +90,7 @@ pub(super) fn placement(rejection: &PlacementRejection) -> Vec<Remedy> {
             remedies![Wait::Moment, Look::Target(target.clone())]
         }
         NotStopped { target, because: StillRuns::Unreachable, .. } => {
-            remedies![Step::StartAgent(target.clone()), Remedy::RemoveTarget(target.clone())]
+            remedies![Step::StartAgent(target.clone()), Wait::Lost(target.clone())]
         }
         UnknownService { known, .. } => {
             remedies![Repeat::WithOneOf(known.iter().map(ToString::to_string).collect())]

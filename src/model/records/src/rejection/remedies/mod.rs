@@ -135,6 +135,10 @@ impl Rejection {
             Self::AgentConnected(Subject::Target(target)) => {
                 remedies![Step::StopAgent(target.clone())]
             }
+            Self::TargetRemoved(target) | Self::RemovedBeforeRestore(target) => {
+                remedies![Remedy::Admit(target.clone())]
+            }
+            Self::NotRemoved(_) => remedies![Look::List(Listing::Targets)],
             Self::NotCordoned(Subject::Target(target)) => {
                 remedies![Remedy::Cordon(target.clone()), Wait::Lost(target.clone())]
             }

@@ -162,7 +162,8 @@ fn removed_target_leaves_nothing_behind() {
     // Late reports from the removed target's agent are ignored, while those of other targets count.
     world.report(2, Some(&release), Progress::Healthy, true);
     assert_eq!(world.tables.scan::<Observation>(&Scan::all(), 9).unwrap().len(), 2);
-    // The name and the address are free again. A target that joins with them gets a new number.
+    // Once the name is admitted, a target that joins with it gets a new number.
+    world.ok(FleetAction::Admit { name: name("web-2") });
     world.ok(FleetAction::Join { info: info(2) });
     assert_eq!((world.get::<TargetByName>(key("web-2")).index, targets(&world)), (3, 3));
 }
@@ -198,7 +199,7 @@ fn target_is_not_removed_while_its_agent_is_connected() {
     assert_eq!(
         world.refused(remove()),
         "agent_connected",
-        "its agent would join again at once as a new target"
+        "a drain stops its instances gracefully"
     );
     world.connect(1, &set([0, 2]));
     world.ok(remove());

@@ -1,0 +1,48 @@
+//! Records what keeps users away from the old copy of data that has moved. `rules::fence` says when
+//! these records change.
+
+use roaring::RoaringBitmap;
+use serde::{Deserialize, Serialize};
+use swell_values::{
+    ids::{ServiceName, TargetName},
+    units::Timestamp,
+};
+
+use crate::fleet::observation::AssignedBy;
+
+/// The targets whose instances of a deployment may be an old copy of data, or be connected to one.
+/// They get no release, no requests and no calls until they report that those instances are gone.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Fence {
+    /// The log index at which targets were last added. No earlier report can name it.
+    pub number: u64,
+    pub targets: RoaringBitmap,
+}
+
+impl Fence {
+    /// Whether no target is fenced.
+    pub fn is_empty(&self) -> bool {
+        self.targets.is_empty()
+    }
+
+    /// The step that fenced targets are assigned, and that they repeat in their reports. It is a
+    /// restart, because agents of every version know those.
+    pub fn step(&self) -> AssignedBy {
+        AssignedBy::Restart(self.number)
+    }
+}
+
+/// The data of a service on a target that was given up while its instance could not be stopped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldCopy {
+    pub service: ServiceName,
+    /// The number that the target had. A removed target gets another one when it returns.
+    pub target: u32,
+    pub name: TargetName,
+    /// About when the servers last heard from the target.
+    pub silent_since: Timestamp,
+    /// When the data got its new home. `None` if the target was only removed so far.
+    pub moved_at: Option<Timestamp>,
+    /// When the target reported that the instance has stopped.
+    pub stopped_at: Option<Timestamp>,
+}
