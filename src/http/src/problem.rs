@@ -72,8 +72,8 @@ impl Problem {
     }
 
     /// The error for a request that needs a deployment of a pipeline that has none.
-    pub fn not_deployed(detail: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self::new(StatusCode::CONFLICT, "not_deployed", detail, hint)
+    pub fn not_deployed(detail: impl Into<String>, remedy: Remedy) -> Self {
+        Self::new(StatusCode::CONFLICT, "not_deployed", detail, "").remedies(&[remedy])
     }
 
     /// An internal error of this server. The cause is logged and not sent to the client.

@@ -21,12 +21,13 @@ use swell_records::{
     command::Action,
     fleet::EnvironmentAction,
     pipeline::Pipeline,
-    remedy::Wait,
+    remedy::{Remedy, Wait},
+    restore::Consent,
     rollout::{DeployOptions, Deployment, Rollout, RolloutAction, deployment_key},
     tables::{ReadTables as _, key},
 };
 use swell_rules::rollout::reconfigurable;
-use swell_values::subject::Subject;
+use swell_values::{ids::DeploymentId, subject::Subject};
 
 /// Makes a new release from the artifact that an environment runs and the changed run-time
 /// settings, and starts its rollout. The release keeps the secret versions that are running. After
@@ -76,8 +77,11 @@ fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, P
 
     let deployment: Option<Deployment> = view.get(&deployment_key(&environment, &pipeline))?;
     let Some(release) = deployment.as_ref().and_then(reconfigurable).cloned() else {
-        let hint = format!("deploy it first: `swell deploy {pipeline} --env {environment}`");
-        return Err(Problem::not_deployed(format!("{environment} does not run {pipeline}"), hint));
+        let deploy = Remedy::start(&DeploymentId::new(&pipeline, &environment), Consent::default());
+        return Err(Problem::not_deployed(
+            format!("{environment} does not run {pipeline}"),
+            deploy,
+        ));
     };
     let mut file = match file {
         Some(text) => releases::parse_file(&text)?,

@@ -16,6 +16,7 @@ use swell_raft::View;
 use swell_records::{
     pipeline::Pipeline,
     rejection::Rejection,
+    remedy::Look,
     rollout::{
         Deployment, DeploymentByPipeline, Purpose, RolloutAction, default_goal, deployment_key,
     },
@@ -144,5 +145,5 @@ fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, P
 }
 
 fn not_deployed(detail: String) -> Problem {
-    Problem::not_deployed(detail, "`swell status` shows what runs where")
+    Problem::not_deployed(detail, Look::Overview.into())
 }
