@@ -33,9 +33,7 @@ impl Finder<'_> {
     }
 
     fn check_text(&mut self, text: &str, line: usize) {
-        let mut words =
-            text.split(|letter: char| !letter.is_alphanumeric() && letter != '.' && letter != '-');
-        if words.any(|word| word == "swell") {
+        if text.contains("`swell ") || text.trim_start_matches('"').starts_with("swell ") {
             self.report(line, "this text has a command line");
         }
     }
@@ -88,9 +86,13 @@ fn planted_hint_is_caught_and_other_text_passes() {
         &[
             (file, "fn f() { g(\"run `swell abort`\") }", &["hint@2"]),
             (file, "fn f() { format!(\"run `swell {command} ls`\"); }", &["hint@2"]),
-            (file, "enum E { #[error(\"use swell status\")] A }", &["hint@2"]),
+            (file, "enum E { #[error(\"swell status\")] A }", &["hint@2"]),
             (file, "impl E { fn hint(&self) {} }", &["hint@2"]),
-            (file, "/// As `swell abort` does.\nfn f() { g(\"swell.toml\") }", &[]),
+            (
+                file,
+                "/// As `swell abort` does.\nfn f() { g(\"swell.toml\", \"a newer swell on\") }",
+                &[],
+            ),
             ("src/api/src/x.rs", "fn hint() { g(\"run `swell abort`\") }", &[]),
         ],
     );

@@ -18,7 +18,7 @@ const REFUSABLE: &[&str] = &[
     "swell fleet drain web-1",
     "swell move shop db --copied",
     "swell move shop db --copied --to web-1",
-    "swell domain add shop.example",
+    "swell domain add shop.example shop/production/web",
     "swell repo create shop",
     "swell secret set token",
 ];
@@ -39,7 +39,7 @@ const TYPED: &[(&str, &str)] = &[
 
 /// Values for the variants that have one argument. A variant gets the first that it accepts.
 fn single_arguments() -> Vec<Value> {
-    let texts = ["shop", "shop/production", "shop@3", "r7", "j7", "t3f9a0c51d27e", "skip"];
+    let texts = ["shop", "shop/production", "shop@3", "r7", "j7", "t3f9a0c51d27e", "skip", "10s"];
     let others = [json!(7), json!(["shop"]), json!({ "rollout": "r7" })];
     texts.map(Value::from).into_iter().chain(others).collect()
 }

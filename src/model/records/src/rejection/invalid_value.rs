@@ -56,7 +56,7 @@ pub enum InvalidValue {
     DefiningReleaseNeeded(PipelineName),
     #[error("a forced deploy needs a reason")]
     ForceWithoutReason,
-    #[error("skipping all bakes needs a reason")]
+    #[error("a rollout that skips all bakes needs a reason")]
     SkipWithoutReason,
     #[error("the task cannot be retried, because its rollout has ended")]
     RetryTooLate(TaskId),
