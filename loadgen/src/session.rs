@@ -113,7 +113,10 @@ pub async fn run(
             ServerToAgent::Heartbeat => session.send(&AgentToServer::Heartbeat).await?,
             ServerToAgent::Refused(refusal) => return Ok(End::Refused(refusal)),
             ServerToAgent::Busy { retry_after } => return Ok(End::Busy(retry_after)),
-            ServerToAgent::Welcome { .. } => return Err(session.unexpected(&message)),
+            // Simulated releases are too small to need parts.
+            ServerToAgent::Welcome { .. } | ServerToAgent::DesiredPart(_) => {
+                return Err(session.unexpected(&message));
+            }
         }
     }
 }

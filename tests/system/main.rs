@@ -22,6 +22,7 @@ mod conditions;
 mod consistency;
 mod content;
 mod crash_points;
+mod crowded_target;
 mod dashboard;
 mod distribution;
 mod dockerfiles;

@@ -320,7 +320,12 @@ pub fn verdict_hint(rollout: &RolloutHead) -> Option<String> {
                 | PauseReason::Inconclusive(evidence),
             ),
         ) => judgment::hint(evidence, rollout),
-        _ => None,
+        _ => match &rollout.end_reason {
+            Some(EndReason::Verdict {
+                evidence: evidence @ Evidence::NoneReached { .. }, ..
+            }) => judgment::hint(evidence, rollout),
+            _ => None,
+        },
     }
 }
 
@@ -397,6 +402,9 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
                 because(cause.as_ref())
             )
         }
+        Evidence::NoneReached { targets: sample } => {
+            format!("no target was changed: {} could not be reached", targets(sample))
+        }
         Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
             format!(
                 "{} cannot be changed: {} use up what may be unavailable at once",
@@ -449,6 +457,7 @@ fn because(cause: Option<&FailureCause>) -> String {
         Some(FailureCause::Deadline(deadline)) => {
             format!(": not healthy within {}", rounded(*deadline))
         }
+        Some(FailureCause::TooLarge(oversize)) => format!(": {oversize}"),
         None => String::new(),
     }
 }

@@ -30,19 +30,12 @@ use swell_values::{
         TargetName,
     },
 };
-use swell_wire::desired::{
-    DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion,
+use swell_wire::{
+    desired::{DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion},
+    frames::{Delivery, Parcel, SharedRelease},
 };
 
 mod updates;
-
-/// A release as it runs in an environment, shared by all targets that run it.
-#[derive(Debug, Clone, PartialEq)]
-struct AssignedRelease {
-    release: DesiredRelease,
-    /// Identifies what all targets share: [`DesiredRelease::shared_hash`].
-    hash: Digest,
-}
 
 /// Identifies the desired state of a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +54,7 @@ pub struct Assigned<'a> {
     target: u32,
     name: &'a TargetName,
     /// In the order of deployments.
-    releases: Vec<(&'a DeploymentId, &'a AssignedRelease)>,
+    releases: Vec<(&'a DeploymentId, &'a Arc<SharedRelease>)>,
     /// The keys of [`DesiredTarget::kept`], in order.
     kept: Vec<&'a DeploymentId>,
     /// The port leases of the target's chunk.
@@ -74,7 +67,7 @@ impl Assigned<'_> {
     /// Identifies the desired state without building it.
     pub fn identity(&self) -> DesiredIdentity {
         let mut hasher = DesiredHasher::for_deployments(self.releases.len());
-        let hash = |&(deployment, assigned): &(&DeploymentId, &AssignedRelease)| {
+        let hash = |&(deployment, assigned): &(&DeploymentId, &Arc<SharedRelease>)| {
             let ports =
                 assigned.release.ports_with(|service, port| self.pair(deployment, service, port));
             let mut release = DefaultHasher::new();
@@ -90,17 +83,14 @@ impl Assigned<'_> {
 
     /// Returns the desired state, leaving out the releases that the agent already has according to
     /// `known`. `identity` must be the result of [`Assigned::identity`].
-    pub fn since(&self, identity: &DesiredIdentity, known: &[u64]) -> DesiredChange {
-        let mut deployments = BTreeMap::new();
+    pub fn since(&self, identity: &DesiredIdentity, known: &[u64]) -> Delivery {
+        let mut parcels = Vec::new();
         let mut unchanged = Vec::with_capacity(known.len());
         for (&(deployment, assigned), release) in self.releases.iter().zip(&identity.releases) {
             if known.contains(release) {
                 unchanged.push(deployment.clone());
             } else {
-                let release = assigned
-                    .release
-                    .with_ports(|service, port| self.pair(deployment, service, port));
-                deployments.insert(deployment.clone(), release);
+                parcels.push(self.parcel(deployment, assigned));
             }
         }
 
@@ -110,11 +100,21 @@ impl Assigned<'_> {
         let desired = DesiredTarget {
             state_version: self.state_version,
             target,
-            deployments,
+            deployments: BTreeMap::new(),
             assigned_by,
             kept,
         };
-        DesiredChange { desired, unchanged: BTreeSet::from_iter(unchanged), hash: identity.hash }
+        let unchanged = BTreeSet::from_iter(unchanged);
+        Delivery { change: DesiredChange { desired, unchanged, hash: identity.hash }, parcels }
+    }
+
+    fn parcel(&self, deployment: &DeploymentId, shared: &Arc<SharedRelease>) -> Parcel {
+        let ports = shared
+            .release
+            .ports_with(|service, port| self.pair(deployment, service, port))
+            .map(|(service, port, numbers)| (service.clone(), port.clone(), numbers.collect()))
+            .collect();
+        Parcel { deployment: deployment.clone(), shared: Arc::clone(shared), ports }
     }
 
     /// The pair of ports that the target leases for an `auto` port.
@@ -141,15 +141,15 @@ struct AssignedDeployment {
     sets: BTreeMap<ReleaseId, RoaringBitmap>,
     /// The description of each release. `None` if its artifact is gone, so that no target can run
     /// it.
-    releases: BTreeMap<ReleaseId, Option<Arc<AssignedRelease>>>,
+    releases: BTreeMap<ReleaseId, Option<Arc<SharedRelease>>>,
     /// The members, grouped by the part of their release that is placed on them.
-    placed: Vec<(RoaringBitmap, Arc<AssignedRelease>)>,
+    placed: Vec<(RoaringBitmap, Arc<SharedRelease>)>,
 }
 
 impl AssignedDeployment {
-    fn release_of(&self, target: u32) -> Option<&AssignedRelease> {
+    fn release_of(&self, target: u32) -> Option<&Arc<SharedRelease>> {
         let group = self.placed.iter().find(|(targets, _)| targets.contains(target));
-        group.map(|(_, release)| release.as_ref())
+        group.map(|(_, release)| release)
     }
 
     /// Applies the placement to `sets`, and returns the targets whose services changed.
@@ -165,7 +165,7 @@ impl AssignedDeployment {
                 let assigned = if release == whole.release {
                     Arc::clone(whole)
                 } else {
-                    Arc::new(AssignedRelease { hash: release.shared_hash(), release })
+                    Arc::new(SharedRelease::new(release))
                 };
 
                 let same = before.iter().filter(|(_, known)| known.hash == assigned.hash);
@@ -461,7 +461,7 @@ impl Assignments {
                 .get(release)
                 .map_or_else(|| targets.clone(), |before| before ^ targets);
             let added = (&deployment.record.beside(release), &deployment.record.healing);
-            let is_outdated = |known: &Option<Arc<AssignedRelease>>| {
+            let is_outdated = |known: &Option<Arc<SharedRelease>>| {
                 known
                     .as_ref()
                     .is_some_and(|known| (&known.release.beside, &known.release.healing) != added)
@@ -506,13 +506,12 @@ fn describe<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     id: &ReleaseId,
-) -> Result<Option<Arc<AssignedRelease>>, TablesError> {
+) -> Result<Option<Arc<SharedRelease>>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
     let Some(artifact) = tables.get::<Artifact>(&key(release.artifact.hex().as_str()))? else {
         return Ok(None);
     };
     let release =
         DesiredRelease::new(&deployment.environment, &release, &artifact).as_in(deployment);
-    let hash = release.shared_hash();
-    Ok(Some(Arc::new(AssignedRelease { release, hash })))
+    Ok(Some(Arc::new(SharedRelease::new(release))))
 }

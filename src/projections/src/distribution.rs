@@ -178,10 +178,8 @@ impl Distribution {
         let is_concerned = |environment: &&Environment| {
             !environment.rollouts.is_empty() && environment.members.contains(target)
         };
-        Some(DistributionPlan {
-            caches,
-            swarms: self.environments.values().filter(is_concerned).filter_map(swarm).collect(),
-        })
+        let swarms = self.environments.values().filter(is_concerned).filter_map(swarm).collect();
+        Some(DistributionPlan { caches, swarms }.bounded())
     }
 
     /// The rollouts whose artifacts all targets fetch now, each with those targets.

@@ -87,11 +87,16 @@ impl Connection {
         let mut session = self.open().await?;
         let mut status = self.status.subscribe();
         let mut readers = LogReaders::default();
+        let mut parts = Vec::new();
         let mut is_leaving = self.is_leaving.subscribe();
         let mut heartbeat_at = Instant::now();
         loop {
             tokio::select! {
-                frame = session.receive() => self.handle(session.server(), session.decode(&frame?)?, &mut readers)?,
+                frame = session.receive() => {
+                    if let Some(message) = join_parts(&mut parts, session.decode(&frame?)?) {
+                        self.handle(session.server(), message, &mut readers)?;
+                    }
+                }
                 Some((reader, chunks)) = readers.next() => {
                     session.send(&RunnerToServer::Log { reader, chunks }).await?;
                 }
@@ -114,9 +119,15 @@ impl Connection {
             .send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: self.info.clone() })
             .await?;
 
-        let frame = session.receive().await?;
+        let mut parts = Vec::new();
+        let first = loop {
+            let frame = session.receive().await?;
+            if let Some(message) = join_parts(&mut parts, session.decode(&frame)?) {
+                break message;
+            }
+        };
         let server = session.server();
-        let assigned = match session.decode(&frame)? {
+        let assigned = match first {
             ServerToRunner::Assignments(assigned) => assigned,
             ServerToRunner::Refused(RunnerRefusal::NameInUse) => return Err(SessionEnd::NameInUse),
             ServerToRunner::Refused(RunnerRefusal::Version { server }) => {
@@ -145,7 +156,7 @@ impl Connection {
             ServerToRunner::Assignments(assigned) => {
                 drop(self.assignments.send_replace(Some(assigned)))
             }
-            ServerToRunner::Heartbeat => {}
+            ServerToRunner::Heartbeat | ServerToRunner::AssignmentsPart(_) => {}
             ServerToRunner::Pool(advice) => self.advice.send_modify(|last| *last = advice),
             ServerToRunner::ReadLog { reader, attempt, start } => {
                 if !readers.request(&*self.logs, reader, attempt, start) {
@@ -161,6 +172,22 @@ impl Connection {
             }
         }
         Ok(())
+    }
+}
+
+/// Keeps a part of the assignments in `parts`, and adds those to the assignments that end them.
+/// Returns every other message as it is.
+fn join_parts(parts: &mut Vec<Assignment>, message: ServerToRunner) -> Option<ServerToRunner> {
+    match message {
+        ServerToRunner::AssignmentsPart(part) => {
+            parts.extend(part);
+            None
+        }
+        ServerToRunner::Assignments(last) => {
+            parts.extend(last);
+            Some(ServerToRunner::Assignments(std::mem::take(parts)))
+        }
+        other => Some(other),
     }
 }
 

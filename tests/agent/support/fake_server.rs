@@ -223,7 +223,7 @@ impl FakeServer {
                     None => return,
                     Some(AgentToServer::Hello(_)) => panic!("a second hello"),
                     Some(AgentToServer::Heartbeat | AgentToServer::Fetched(_) | AgentToServer::Usage(_)) => {}
-                    Some(AgentToServer::OutputDropped(_)) => {}
+                    Some(AgentToServer::OutputDropped(_) | AgentToServer::InventoryPart(_)) => {}
                     Some(AgentToServer::DiskFull(_) | AgentToServer::Processes { .. } | AgentToServer::Inventory(_)) => {}
                     Some(AgentToServer::Report { sequence, reports }) => {
                         self.apply(&hello, sequence, reports);

@@ -186,11 +186,11 @@ impl RunnerSessions {
         machine_versions::record(&self.node, Machine::Runner(name.clone()), version).await?;
         tracing::info!(runner = %name, "runner connected");
 
-        let mut assigned = self.send_assignments(name, link).await?;
+        let mut assigned = self.send_assignments(name, version, link).await?;
         let mut received_at = Instant::now();
         loop {
             tokio::select! {
-                () = session.assignments_changed.notified() => assigned = self.send_assignments(name, link).await?,
+                () = session.assignments_changed.notified() => assigned = self.send_assignments(name, version, link).await?,
                 Some(request) = log_requests.recv() => send(link, request).await?,
                 message = receive(link, received_at) => {
                     received_at = Instant::now();
@@ -260,6 +260,7 @@ impl RunnerSessions {
     async fn send_assignments(
         &self,
         name: &RunnerName,
+        version: u16,
         link: &mut RunnerLink,
     ) -> Result<BTreeSet<AttemptKey>, SessionEnd> {
         let view = self.node.view();
@@ -267,7 +268,9 @@ impl RunnerSessions {
         let assigned =
             blocking(move || assignments(&view, &name)).await.ok_or(SessionEnd::Closed)??;
         let attempts = assigned.iter().map(Assignment::key).collect();
-        send(link, ServerToRunner::Assignments(assigned)).await?;
+        for frame in swell_wire::frames::of_assignments(assigned, version) {
+            send(link, frame).await?;
+        }
         Ok(attempts)
     }
 

@@ -12,7 +12,7 @@ use swell_raft::Node;
 use swell_records::{
     cluster::Cluster,
     domain::{DomainAction, InternalSites, Sites},
-    restore::{Restore, RestoreAction, Sighting},
+    restore::{Inventory, Restore, RestoreAction, Sighting},
     rollout::Deployment,
     tables::{ReadTables as _, Scan, TablesError},
 };
@@ -31,6 +31,9 @@ const HELD_ENTRIES_MAX: usize = 250_000;
 /// The most deployments in one command, and the most targets that it names for each.
 const SIGHTINGS_MAX: usize = 20;
 const SIGHTED_TARGETS_MAX: usize = 1000;
+
+/// The most frames of one inventory. Together they fit into one command.
+const INVENTORY_FRAMES_MAX: usize = 16;
 
 /// The most domains in one command, and the most maintenance pages.
 const KEPT_SITES_MAX: usize = 200;
@@ -61,18 +64,29 @@ pub(crate) async fn agent(
         return Ok(restore.revision);
     }
 
-    let asked = async {
-        link.outgoing.send(ServerToAgent::InventoryWanted).await.ok()?;
-        link.incoming.next().await
-    };
-    let answer = timeout(SILENCE_MAX.as_duration(), asked).await;
-    let Ok(Some(AgentToServer::Inventory(inventory))) = answer else {
-        return Err(SurveyError::NoAnswer);
-    };
+    let answer = timeout(SILENCE_MAX.as_duration(), fetch_inventory(link)).await;
+    let inventory = answer.ok().flatten().ok_or(SurveyError::NoAnswer)?;
 
     let action = RestoreAction::SurveyTarget { target, inventory };
     let principal = Principal::new(Role::Agent, name.as_str());
     Ok(node.propose(Proposal::new(action, principal)).await?.index)
+}
+
+/// Asks an agent for its inventory, and puts the parts together.
+async fn fetch_inventory(link: &mut Link<AgentToServer, ServerToAgent>) -> Option<Inventory> {
+    link.outgoing.send(ServerToAgent::InventoryWanted).await.ok()?;
+    let mut parts = BTreeMap::new();
+    for _ in 0..INVENTORY_FRAMES_MAX {
+        match link.incoming.next().await? {
+            AgentToServer::InventoryPart(part) => parts.extend(part.deployments),
+            AgentToServer::Inventory(mut inventory) => {
+                inventory.deployments.append(&mut parts);
+                return Some(inventory);
+            }
+            _ => return None,
+        }
+    }
+    None
 }
 
 /// Fetches a gateway's routes and internal ports if a deployment may be detached. Also returns the

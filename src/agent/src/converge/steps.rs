@@ -27,7 +27,7 @@ use crate::{
         journal::{Departure, Instance, Journal, Role},
     },
 };
-use swell_pipeline_file::Start;
+use swell_pipeline_file::{Oversize, Start};
 use swell_records::fleet::observation::TargetFailure;
 use swell_system::{files::failed, removal::remove_tree};
 use swell_values::{digest::Digest, ids::ReleaseId};
@@ -49,7 +49,7 @@ impl Pipeline {
 
         match step {
             Step::Refuse => self.refuse().await,
-            Step::Fetch => self.fetch(),
+            Step::Fetch => self.fetch().await,
             Step::Start { service, ports } => return self.start(&service, ports, Role::New).await,
             Step::Add { service, ports } => {
                 return self.start(&service, ports, Role::Joining).await;
@@ -94,8 +94,14 @@ impl Pipeline {
         Ok(())
     }
 
-    fn fetch(&mut self) {
+    async fn fetch(&mut self) {
         let Some(release) = self.desired.release().cloned() else { return };
+        if let Some(oversize) = release.withheld() {
+            let hint = Oversize::HINT.to_owned();
+            let failure = failure_details::failure_without_instance(oversize.to_string(), hint);
+            return self.failed(None, failure, |_| ()).await;
+        }
+
         let stop = CancellationToken::new();
         self.fetching = Some((release.artifact, stop.clone()));
         let origin = self.context.origin();

@@ -24,6 +24,8 @@ use swell_session::{Client, ReconnectDelay, SessionError};
 use swell_values::digest::Digest;
 use swell_wire::{
     desired::DesiredTarget,
+    frames::{self, Assembly},
+    history::MEASURED_SERVICES_MAX,
     protocol::{AgentHello, AgentToServer, PROTOCOL_VERSION, ServerToAgent},
 };
 
@@ -119,7 +121,7 @@ async fn one_session(
     let mut processes = ProcessAnswers::start(Arc::clone(context));
     let mut report_at = Instant::now();
     let mut fetch_report_at = Instant::now();
-    let mut desired = following.map(|following| following.desired);
+    let mut desired = Assembly::new(following.map(|following| following.desired));
     if *disk_full.borrow_and_update() {
         disk_full.mark_changed();
     }
@@ -146,14 +148,22 @@ async fn one_session(
                 ServerToAgent::Heartbeat => drop(session.send(&AgentToServer::Heartbeat).await?),
                 ServerToAgent::ReadProcesses(query) => processes.queue(*query),
                 ServerToAgent::ReadUsage(query) => {
-                    let usage = context.monitor.usage(query);
+                    let mut usage = context.monitor.usage(query);
+                    usage.truncate(MEASURED_SERVICES_MAX);
                     if !usage.is_empty() {
                         session.send(&AgentToServer::Usage(usage)).await?;
                     }
                 }
                 ServerToAgent::InventoryWanted => {
-                    let inventory = inventory(context, desired.clone()).await;
-                    session.send(&AgentToServer::Inventory(inventory)).await?;
+                    let inventory = inventory(context, desired.latest().cloned()).await;
+                    for frame in frames::of_inventory(inventory) {
+                        session.send(&frame).await?;
+                    }
+                }
+                part @ ServerToAgent::DesiredPart(_) => {
+                    handle_message(part, server, context, offers, &logs, welcomed, &mut desired).await?;
+                    // The server sends no heartbeat between the parts, which may take long.
+                    session.send(&AgentToServer::Heartbeat).await?;
                 }
                 message => handle_message(message, server, context, offers, &logs, welcomed, &mut desired).await?,
             },
@@ -193,8 +203,7 @@ fn hello(context: &Context, following: Option<&Following>) -> AgentHello {
     }
 }
 
-/// Handles one message from the server. `desired` is the session's latest desired state, initially
-/// the one that the hello named.
+/// Handles one message from the server.
 async fn handle_message(
     message: ServerToAgent,
     server: &str,
@@ -202,7 +211,7 @@ async fn handle_message(
     offers: &mpsc::Sender<DesiredTarget>,
     logs: &LogAnswers,
     welcomed: &mut bool,
-    desired: &mut Option<DesiredTarget>,
+    desired: &mut Assembly,
 ) -> Result<(), SessionEnd> {
     match message {
         ServerToAgent::Welcome { reports_known } => {
@@ -217,9 +226,9 @@ async fn handle_message(
             let info = Box::new(context.host.info.clone());
             let end = SessionEnd::Refused { server: server.to_owned(), refusal, info };
             if end.is_removal()
-                && let Some(before) = desired.take()
+                && let Some(before) = desired.latest().cloned()
             {
-                offer(all_fenced(before), offers, desired).await?;
+                offers.send(all_fenced(before)).await.map_err(|_| SessionEnd::Stopping)?;
             }
             return Err(end);
         }
@@ -234,18 +243,16 @@ async fn handle_message(
             let reason = format!("{message:?} before Welcome").chars().take(200).collect();
             return Err(SessionError::message(server, reason).into());
         }
-        ServerToAgent::Desired(whole) => offer(whole, offers, desired).await?,
-        ServerToAgent::DesiredChange(change) => {
-            let whole = desired.as_ref().and_then(|before| change.complete(before));
+        ServerToAgent::Desired(_)
+        | ServerToAgent::DesiredChange(_)
+        | ServerToAgent::DesiredPart(_) => {
             // An unknown base state ends the session. The next session begins with the full state.
-            let unknown = || {
-                SessionError::message(
-                    server,
-                    "the update is based on a desired state that this agent does not have"
-                        .to_owned(),
-                )
-            };
-            offer(whole.ok_or_else(unknown)?, offers, desired).await?;
+            let whole = desired
+                .add(message)
+                .map_err(|error| SessionError::message(server, error.to_string()))?;
+            if let Some(whole) = whole {
+                offers.send(whole).await.map_err(|_| SessionEnd::Stopping)?;
+            }
         }
         ServerToAgent::Distribution(plan) => context.distributor.set_plan(plan),
         ServerToAgent::Tasks(tasks) => drop(context.assigned_tasks.send_replace(tasks)),
@@ -267,15 +274,6 @@ fn all_fenced(mut desired: DesiredTarget) -> DesiredTarget {
     let kept = std::mem::take(&mut desired.kept).into_keys();
     desired.assigned_by.extend(deployments.chain(kept).map(|id| (id, Fence::default().step())));
     desired
-}
-
-async fn offer(
-    whole: DesiredTarget,
-    offers: &mpsc::Sender<DesiredTarget>,
-    desired: &mut Option<DesiredTarget>,
-) -> Result<(), SessionEnd> {
-    *desired = Some(whole.clone());
-    offers.send(whole).await.map_err(|_| SessionEnd::Stopping)
 }
 
 #[cfg(test)]

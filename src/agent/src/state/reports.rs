@@ -12,9 +12,10 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use swell_records::fleet::observation::{Progress, Report, ReportsHash};
-use swell_values::ids::DeploymentId;
+use swell_values::{encoded, ids::DeploymentId};
+use swell_wire::frames::{PARTS_BYTES_MAX, fit_report};
 
-/// Maximum reports in one message. With their texts, they stay well below the frame size limit.
+/// Maximum reports in one message. Fewer are sent if they would not fit into a frame.
 const REPORTS_MAX: usize = 200;
 /// Maximum number of unacknowledged messages. At this limit, changes are batched until one is
 /// acknowledged.
@@ -78,6 +79,7 @@ impl Reports {
     /// Replaces the deployment's report and wakes the session, unless the report is unchanged.
     /// Returns the report's version.
     pub fn put(&self, report: Report) -> u64 {
+        let report = fit_report(report);
         let mut state = self.lock();
         let name = report.deployment_id();
         if let Some(entry) = state.deployments.get(&name)
@@ -201,10 +203,16 @@ impl Reports {
 
         let mut reports = Vec::new();
         let mut carried = BTreeMap::new();
+        let mut bytes = 0;
         while reports.len() < REPORTS_MAX
             && let Some(name) = state.unsent.pop_first()
         {
             let Some(entry) = state.deployments.get_mut(&name) else { continue };
+            bytes += encoded::length(&entry.report);
+            if bytes > PARTS_BYTES_MAX && !reports.is_empty() {
+                state.unsent.insert(name);
+                break;
+            }
             reports.push(entry.sent_in(state.sequence));
             carried.insert(name, entry.version);
         }
@@ -281,7 +289,10 @@ impl Entry {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use swell_records::fleet::observation::Progress::{self, *};
+    use swell_records::fleet::observation::{
+        Progress::{self, *},
+        TargetFailure,
+    };
 
     fn report(pipeline: &str, progress: Progress) -> Report {
         let pipeline = pipeline.parse().unwrap();
@@ -316,6 +327,27 @@ mod tests {
         assert_eq!(reports.take_now(), Some((1, vec![report("a", Healthy), report("b", Healthy)])));
         assert_eq!(reports.put(report("a", Healthy)), version);
         assert_eq!(reports.take_now(), None);
+    }
+
+    #[test]
+    fn reports_that_exceed_a_frame_together_are_sent_in_several_messages() {
+        let reports = Reports::default();
+        welcomed(&reports, false);
+        for pipeline in ["a", "b", "c"] {
+            let reason = "x".repeat(PARTS_BYTES_MAX / 3);
+            let failure = Some(TargetFailure {
+                service: None,
+                reason,
+                hint: String::new(),
+                exit: None,
+                probe: None,
+                output: String::new(),
+                output_blob: None,
+            });
+            reports.put(Report { failure, ..report(pipeline, Failed) });
+        }
+        assert_eq!(reports.take_now().unwrap().1.len(), 2);
+        assert_eq!(reports.take_now().unwrap().1.len(), 1);
     }
 
     #[test]

@@ -137,6 +137,7 @@ pub(super) fn outside(step: &Step) -> Words {
 
         Step::PushFix => say("deploy a fix"),
         Step::PushChange => say("commit the change and push it, so that the cluster builds it"),
+        Step::ShrinkRelease => say(swell_pipeline_file::Oversize::HINT),
         Step::PushTo(branches) => say(format!(
             "commit the change, push it to {}, and deploy that build",
             branches.join(" or ")

@@ -18,6 +18,8 @@ pub enum EvidenceView {
     Baked { healthy: u64, changed: u64, duration_ms: u64 },
     /// More targets failed than allowed, or no target of the wave is healthy.
     TargetsFailed { failed: TargetSet },
+    /// A rollback could reach none of its targets.
+    TargetsUnreached { targets: TargetSet },
     /// So many targets are down that no other may be changed.
     TargetsUnavailable { unchanged: TargetSet, unavailable: TargetSet },
     /// A service of the new release fails, but the old release fails its probes too. `old` has
@@ -60,6 +62,7 @@ impl EvidenceView {
             | Evidence::TimedOutUnderLoad { failed } => {
                 Self::TargetsFailed { failed: failed.into() }
             }
+            Evidence::NoneReached { targets } => Self::TargetsUnreached { targets: targets.into() },
             Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
                 Self::TargetsUnavailable {
                     unchanged: unchanged.into(),

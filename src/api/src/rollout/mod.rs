@@ -76,6 +76,10 @@ pub struct RolloutView {
     pub total: u32,
     /// Targets by state.
     pub counts: Counts,
+    /// The targets that had not confirmed the outcome when the rollout ended as deployed or rolled
+    /// back, and may have kept users on the replaced release. Null in lists, and if there are none.
+    #[serde(default)]
+    pub unreached: Option<TargetSet>,
     /// Current health of the deployment, as long as this rollout's release is the stable one. Null
     /// in lists.
     pub health: Option<HealthView>,
@@ -376,6 +380,7 @@ impl RolloutView {
             }),
             total: rollout.plan.total,
             counts: Counts::of_all(rollout),
+            unreached: None,
             health: None,
             replaced_secrets: Vec::new(),
             quarantined: None,

@@ -382,6 +382,10 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
         .to_owned(),
         Evidence::Query { .. } => "look at the query's graph in Prometheus; correct the release, or else the gate".to_owned(),
         Evidence::Task { run, .. } => format!("read its whole output with `swell task logs {}`", (*run)?),
+        Evidence::NoneReached { .. } => format!(
+            "bring the targets back, and run `swell rollback {} --env {}` again",
+            rollout.pipeline, rollout.environment
+        ),
         Evidence::Converged { .. }
         | Evidence::Baked { .. }
         | Evidence::TooManyFailures { .. }

@@ -234,7 +234,9 @@ impl FollowedResource {
             _ => None,
         };
         let details = match self {
-            Self::Rollout(rollout) => traffic::warnings(rollout),
+            Self::Rollout(rollout) => {
+                unreached_line(rollout).into_iter().chain(traffic::warnings(rollout)).collect()
+            }
             Self::Build(_) => Vec::new(),
         };
         [self.sentence()].into_iter().chain(note).chain(details).map(|line| line + "\n").collect()
@@ -343,6 +345,16 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
         _ => return format!("{id}: {release} to {environment}, {targets}: {}", rollout.state),
     };
     format!("{id}: {}: {end}{}", rollout.state, took(rollout.created_at, rollout.ended_at))
+}
+
+/// Names the targets that an ended rollout did not reach.
+fn unreached_line(rollout: &RolloutView) -> Option<String> {
+    let unreached = rollout.unreached.as_ref()?;
+    let names = unreached.names.join(", ");
+    Some(match unreached.count.saturating_sub(unreached.names.len() as u64) {
+        0 => format!("not reached when it ended: {names}"),
+        more => format!("not reached when it ended: {names} and {more} more"),
+    })
 }
 
 fn rolled_back_sentence(rollout: &RolloutView) -> String {

@@ -10,7 +10,7 @@ use swell_values::{
 };
 
 use crate::{
-    Deploy, Diagnostic, PipelineFile, Port, Probe, Service, Start, Strategy, Variable,
+    Deploy, Diagnostic, Oversize, PipelineFile, Port, Probe, Service, Start, Strategy, Variable,
     read::{DIAGNOSTICS_MAX, nearest},
     variables,
 };
@@ -33,6 +33,7 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
     }
     checker.fixed_ports();
     checker.built_image();
+    checker.size();
     for (name, task) in &file.task {
         let path = format!("task.{name}");
         checker.texts(&path, &task.command, &task.env, &|_| false);
@@ -104,6 +105,16 @@ impl Checker<'_> {
     /// Whether `service` runs in an image. None means a task that has no service.
     fn has_image(&self, service: Option<&Service>) -> bool {
         self.file.build.dockerfile.is_some() || service.is_some_and(|one| one.image.is_some())
+    }
+
+    /// Reports a file whose release would be too large to send to a target.
+    fn size(&mut self) {
+        let Err(oversize) = self.file.check_size() else { return };
+        let path = match self.file.largest_environment() {
+            Some(name) => format!("environment.{name}.env"),
+            None => "service".to_owned(),
+        };
+        self.add(&path, "too_large", oversize.to_string(), Some(Oversize::HINT.to_owned()));
     }
 
     /// Reports a Dockerfile whose image nothing would run.

@@ -27,6 +27,7 @@ mod read;
 mod schema;
 mod service;
 mod settings;
+mod size;
 mod static_files;
 mod tags;
 mod task;
@@ -53,6 +54,7 @@ pub use self::{
         INSTANCES_MAX, ImageSetting, Limits, Port, SecretUse, Service, ServiceNetwork, Signal,
         Start, Stop,
     },
+    size::{Oversize, RELEASE_BYTES_MAX},
     static_files::StaticFiles,
     task::{EnvironmentSettings, Task},
 };

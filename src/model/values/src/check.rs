@@ -18,6 +18,12 @@ pub enum Check {
     RollbackAvailability,
     /// The condition of a passing verdict still holds when the verdict is applied.
     Verdict,
+    /// A rollout that had targets to change does not succeed without reaching one of them.
+    ReachesATarget,
+    /// A release that is too large for a frame is neither made, deployed nor sent.
+    ReleaseSize,
+    /// Releases that together exceed a frame are sent in several frames.
+    SeparateFrames,
     /// A rollout changes only targets of its current wave.
     Membership,
     /// A rollback ends only after every touched target was reverted.

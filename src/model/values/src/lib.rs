@@ -6,6 +6,7 @@
 pub mod check;
 pub mod color;
 pub mod digest;
+pub mod encoded;
 pub mod event_seq;
 pub mod ids;
 pub mod image;

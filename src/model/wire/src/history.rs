@@ -14,6 +14,9 @@ use swell_values::{
     units::{Millis, Timestamp},
 };
 
+/// The most services of one target whose usage is reported.
+pub const MEASURED_SERVICES_MAX: usize = 4096;
+
 /// How far back the history goes.
 pub const HISTORY_KEPT: Millis = Millis::from_secs(24 * 3600);
 

@@ -2,6 +2,7 @@
 //! runners know the model only up to this layer.
 //!
 //! - `protocol`: versions, limits, and the session of an agent
+//! - `frames`: splits what several teams share into frames of bounded size
 //! - `desired`, `task`, `service_logs`, `processes`, `distribution`, `fleet`: between servers and
 //!   agents
 //! - `names`: what agents know about accessories, gateways and other targets
@@ -19,6 +20,7 @@ pub mod content;
 pub mod desired;
 pub mod distribution;
 pub mod fleet;
+pub mod frames;
 pub mod history;
 pub mod identity;
 pub mod interfaces;

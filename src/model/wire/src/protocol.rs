@@ -23,7 +23,7 @@ use swell_values::{
 };
 
 use crate::{
-    desired::{DesiredChange, DesiredTarget, StateVersion},
+    desired::{DesiredChange, DesiredRelease, DesiredTarget, StateVersion},
     distribution::{DistributionPlan, FetchReport},
     history::{Usage, UsageQuery},
     names::{AddressUpdate, TargetsHash},
@@ -32,7 +32,8 @@ use crate::{
     task::messages::AssignedTask,
 };
 
-/// The largest frame of a session, in bytes. Routes of gateways may be larger.
+/// The largest frame of a session, in bytes. Routes of gateways may be larger. A message that grows
+/// with the number of deployments must be split by [`crate::frames`].
 pub const FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// The largest frame with routes for a gateway, in bytes: enough for 200,000 instances.
@@ -71,6 +72,8 @@ pub enum AgentToServer {
     Hello(AgentHello),
     /// The answer to [`ServerToAgent::InventoryWanted`].
     Inventory(Inventory),
+    /// Some deployments of the [`AgentToServer::Inventory`] that follows.
+    InventoryPart(Inventory),
     /// Reports on the deployments that changed. Sequence numbers grow by one within an incarnation,
     /// across sessions. A report that was not acknowledged is sent again in the next session, with
     /// the same number.
@@ -151,6 +154,9 @@ pub enum ServerToAgent {
     /// The desired state, sent as a difference from the previous desired state of this session. The
     /// first one in a session is relative to the state that the hello's `desired_hash` names.
     DesiredChange(Box<DesiredChange>),
+    /// Releases that belong to the next [`ServerToAgent::DesiredChange`], and do not fit into its
+    /// frame. The agent does not act on them before that message.
+    DesiredPart(BTreeMap<DeploymentId, DesiredRelease>),
     /// The artifacts to fetch, and the sources to fetch them from. An agent with a peer key gets
     /// this plan at the start of each session and whenever it changes, before the desired state
     /// that needs it.

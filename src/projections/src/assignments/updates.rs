@@ -7,9 +7,7 @@ use std::{
 
 use roaring::RoaringBitmap;
 
-use super::{
-    AssignedEnvironment, AssignedRelease, Assignments, DeploymentKey, find_leases, lease_order,
-};
+use super::{AssignedEnvironment, Assignments, DeploymentKey, find_leases, lease_order};
 use swell_records::{
     change::Change,
     fleet::{PortLeases, chunk::TargetChunk},
@@ -21,7 +19,7 @@ use swell_values::{
     digest::Digest,
     ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId},
 };
-use swell_wire::desired::DesiredRelease;
+use swell_wire::{desired::DesiredRelease, frames::SharedRelease};
 
 impl Assignments {
     /// Applies one change. Deployments that must be reassigned are added to `stale`.
@@ -273,7 +271,7 @@ impl Assignments {
             for (pipeline, deployment) in &mut place.deployments {
                 let before = deployment.releases.len();
                 let description =
-                    |known: &Option<Arc<AssignedRelease>>| known.as_ref().map(Arc::clone);
+                    |known: &Option<Arc<SharedRelease>>| known.as_ref().map(Arc::clone);
                 deployment.releases.retain(|id, known| {
                     !is_it(id, description(known).as_ref().map(|known| &known.release))
                 });

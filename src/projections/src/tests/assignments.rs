@@ -1,6 +1,17 @@
 //! Tests of what targets are assigned, and of which targets a change affects.
 
+use swell_wire::{
+    frames::{Assembly, Delivery},
+    protocol::PROTOCOL_VERSION,
+};
+
 use super::*;
+
+/// The desired state that an agent has after `delivery`.
+fn received(before: Option<DesiredTarget>, delivery: Delivery) -> Option<DesiredTarget> {
+    let mut assembly = Assembly::new(before);
+    delivery.frames(PROTOCOL_VERSION).find_map(|frame| assembly.add(frame).unwrap())
+}
 
 #[test]
 fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
@@ -24,7 +35,8 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
     };
 
     let desired = |held: &Assignments, target| {
-        held.of(target).map(|assigned| assigned.since(&assigned.identity(), &[]).desired)
+        let assigned = held.of(target)?;
+        received(None, assigned.since(&assigned.identity(), &[]))
     };
     for_each_batch(|seed, projections, batch, world, is_last| {
         let Some(held) = projections else {
@@ -53,10 +65,7 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
                 let identity = assigned.identity();
                 let change = assigned.since(&identity, sent);
                 *sent = identity.releases;
-                let whole = match last.take() {
-                    Some(last) => change.complete(&last),
-                    None => Some(change.desired),
-                };
+                let whole = received(last.take(), change);
                 assert_eq!(
                     whole,
                     desired(&held.assignments, target),

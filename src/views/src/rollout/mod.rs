@@ -90,6 +90,9 @@ pub fn full_rollout<T: ReadTables>(
     if rollout.state == RolloutState::Deployed {
         view.addresses = Some(crate::domain::addresses_view(tables, &rollout.deployment_id())?);
     }
+    if !rollout.sets.unreached.is_empty() {
+        view.unreached = Some(target_set(tables, &rollout.sets.unreached, WAVE_NAMED_MAX)?);
+    }
     view.replaced_secrets = crate::secret::replaced_secrets(tables, rollout)?;
     let deployment: Option<Deployment> =
         tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;

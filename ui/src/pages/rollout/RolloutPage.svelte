@@ -84,6 +84,11 @@
           summary={explained.summary}
           hint={rollout.ended && explained.hint === rollout.watch?.hint ? null : explained.hint}
         />
+        {#if rollout.unreached}
+          {@const { count, names } = rollout.unreached}
+          {@const more = count > names.length ? ` and ${count - names.length} more` : ""}
+          <Notice text="Not reached when it ended: {names.join(', ')}{more}" />
+        {/if}
         {#each rollout.warnings ?? [] as { summary }, place (place)}<Notice text={summary} />{/each}
         {#if rollout.has_new_errors}<NewErrors {id} release={rollout.release} />{/if}
         <Analysis {rollout} />

@@ -46,6 +46,7 @@ use swell_values::{
 };
 use swell_wire::{
     desired::StateVersion,
+    frames::{self, DesiredFrames},
     interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
     protocol::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
     task::messages::AssignedTask,
@@ -70,6 +71,8 @@ struct Session<'s> {
     /// recorded.
     name: TargetName,
     agent: AgentId,
+    /// The protocol version of the agent.
+    version: u16,
     number: u64,
     outbox: Arc<Outbox>,
     /// The state version that the agent follows, as far as this server knows.
@@ -90,6 +93,15 @@ struct Session<'s> {
     addresses: SentAddresses,
     /// The interval of the history for which the agent was last asked.
     usage_slot: u64,
+}
+
+/// The frames that bring an agent up to date, in the order in which it must get them.
+#[derive(Default)]
+struct Changes {
+    /// What the desired state relies on.
+    first: Vec<ServerToAgent>,
+    desired: Option<DesiredFrames>,
+    tasks: Option<ServerToAgent>,
 }
 
 impl Drop for Session<'_> {
@@ -228,6 +240,7 @@ async fn open<'s>(
         target,
         name,
         agent,
+        version,
         number,
         outbox,
         following,
@@ -341,10 +354,10 @@ impl Session<'_> {
             return Err(DisconnectReason::TargetGone);
         }
 
-        let mut changes = if looks { self.changes() } else { Vec::new() };
+        let mut changes = if looks { self.changes() } else { Changes::default() };
         if heartbeat {
             let shared = self.shared;
-            changes.extend(self.changed_addresses(&shared.view.read()));
+            changes.first.extend(self.changed_addresses(&shared.view.read()));
         }
         self.outbox.changes_seen();
         // Check again. When the agent connected, it may have been impossible to tell whether this
@@ -373,15 +386,10 @@ impl Session<'_> {
         let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
         let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
         let processes = processes.into_iter().map(Box::new).map(ServerToAgent::ReadProcesses);
-        let frames = [acknowledged, routed]
-            .into_iter()
-            .flatten()
-            .chain(changes)
-            .chain(heartbeat)
-            .chain(usage)
-            .chain(logs)
-            .chain(processes)
-            .collect();
+        let first = Vec::from_iter(acknowledged.into_iter().chain(routed).chain(changes.first));
+        let last = changes.tasks.into_iter().chain(heartbeat).chain(usage);
+        let last = Vec::from_iter(last.chain(logs).chain(processes));
+        let frames = first.into_iter().chain(changes.desired.into_iter().flatten()).chain(last);
 
         if !send(outgoing, frames).await {
             return Err(DisconnectReason::NotReading);
@@ -433,7 +441,7 @@ impl Session<'_> {
 
     /// The distribution plan, the flags, the desired state and the tasks, each if it has changed.
     /// All are read at one log index.
-    fn changes(&mut self) -> Vec<ServerToAgent> {
+    fn changes(&mut self) -> Changes {
         let projections = self.shared.view.read();
         let desired = self.changed_desired(&projections);
         let addresses = self.changed_addresses(&projections);
@@ -453,23 +461,18 @@ impl Session<'_> {
         let tasks = projections.tasks.of(self.target);
         let tasks = (std::mem::replace(&mut self.tasks, tasks.clone()) != tasks)
             .then_some(ServerToAgent::Tasks(tasks));
-        plan.map(ServerToAgent::Distribution)
-            .into_iter()
-            .chain(flags)
-            .chain(addresses)
-            .chain(desired)
-            .chain(tasks)
-            .collect()
+        let plan = plan.map(ServerToAgent::Distribution);
+        Changes { first: plan.into_iter().chain(flags).chain(addresses).collect(), desired, tasks }
     }
 
     /// Returns the names and addresses that the agent lacks, unless this server is behind it.
-    fn changed_addresses(&mut self, projections: &Projections) -> Option<ServerToAgent> {
+    fn changed_addresses(&mut self, projections: &Projections) -> Vec<ServerToAgent> {
         if self.is_behind {
-            return None;
+            return Vec::new();
         }
         let Projections { addresses, assignments, .. } = projections;
-        let update = addresses.unsent(self.target, assignments, &mut self.addresses)?;
-        Some(ServerToAgent::Addresses(Box::new(update)))
+        let update = addresses.unsent(self.target, assignments, &mut self.addresses);
+        update.map(frames::of_addresses).unwrap_or_default()
     }
 
     /// Returns the desired state if the agent does not follow it yet, unless this server is behind
@@ -477,7 +480,7 @@ impl Session<'_> {
     ///
     /// The desired state is also sent if the target already runs it but a rollout has assigned it
     /// again. The agent's earlier reports do not answer that new assignment.
-    fn changed_desired(&mut self, projections: &Projections) -> Option<ServerToAgent> {
+    fn changed_desired(&mut self, projections: &Projections) -> Option<DesiredFrames> {
         let assigned = projections.assignments.of(self.target)?;
         let identity = assigned.identity();
         self.is_behind = projections.assignments.state_version() < self.following;
@@ -500,28 +503,29 @@ impl Session<'_> {
             return None;
         }
 
-        let change = assigned.since(&identity, &self.known);
+        let mut delivery = assigned.since(&identity, &self.known);
+        if !delivery.suits(self.version) {
+            delivery = assigned.since(&identity, &[]);
+        }
         self.desired_hash = Some(identity.hash);
         self.assigned_by = assigned.assigned_by;
         self.known = identity.releases;
-        self.following = change.desired.state_version;
-
-        let is_whole = change.unchanged.is_empty();
-        Some(if is_whole {
-            ServerToAgent::Desired(change.desired)
-        } else {
-            ServerToAgent::DesiredChange(Box::new(change))
-        })
+        self.following = delivery.change.desired.state_version;
+        Some(delivery.frames(self.version))
     }
 }
 
-/// Sends the frames with a single flush, and returns whether the agent accepted them in time.
-async fn send(outgoing: &mut Outgoing<ServerToAgent>, frames: Vec<ServerToAgent>) -> bool {
-    let sent = async {
-        for frame in frames {
-            outgoing.feed(frame).await?;
+/// Sends the frames, and returns whether the agent accepted each of them in time. Small frames
+/// share one flush. A large one is written before the next is built.
+async fn send(
+    outgoing: &mut Outgoing<ServerToAgent>,
+    frames: impl IntoIterator<Item = ServerToAgent>,
+) -> bool {
+    let within = SILENCE_MAX.as_duration();
+    for frame in frames {
+        if !matches!(timeout(within, outgoing.feed(frame)).await, Ok(Ok(()))) {
+            return false;
         }
-        outgoing.flush().await
-    };
-    matches!(timeout(SILENCE_MAX.as_duration(), sent).await, Ok(Ok(())))
+    }
+    matches!(timeout(within, outgoing.flush()).await, Ok(Ok(())))
 }

@@ -15,7 +15,10 @@ use crate::{
 use swell_records::fleet::observation::{Report, ReportOrigin};
 use swell_rules::fleet::ReturningAgent;
 use swell_values::{ids::AgentId, service::ServiceKey};
-use swell_wire::{history::Usage, protocol::AgentToServer};
+use swell_wire::{
+    history::{MEASURED_SERVICES_MAX, Usage},
+    protocol::AgentToServer,
+};
 
 /// Maximum number of an agent's messages that are not applied yet. At this limit, the session stops
 /// reading from the agent.
@@ -24,9 +27,6 @@ const CREDITS: u32 = 4;
 /// Maximum number of returning agents whose reports are read from state concurrently. Each read
 /// occupies a thread.
 pub(super) const READING_MAX: usize = 4;
-
-/// The most services of one target whose usage is counted.
-const MEASURED_SERVICES_MAX: usize = 4096;
 
 /// Receives the messages of one agent.
 pub(super) struct Receiver<'s> {
@@ -87,7 +87,9 @@ impl<'s> Receiver<'s> {
             outbox.frame_received(shared.sessions.now());
 
             let (sequence, mut reports) = match message {
-                AgentToServer::Heartbeat | AgentToServer::Inventory(_) => continue,
+                AgentToServer::Heartbeat
+                | AgentToServer::Inventory(_)
+                | AgentToServer::InventoryPart(_) => continue,
                 AgentToServer::DiskFull(is_full) => {
                     shared.sessions.set_disk_full(*target, is_full);
                     continue;

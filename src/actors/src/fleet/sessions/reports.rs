@@ -25,7 +25,7 @@ use swell_artifacts::store::ContentStore;
 use swell_records::{
     fleet::{
         FleetAction,
-        observation::{Report, ReportOrigin, TargetReports},
+        observation::{InstanceWarning, Report, ReportOrigin, TargetReports},
     },
     rejection::Rejection,
 };
@@ -158,7 +158,10 @@ fn size_of(report: &Report) -> usize {
             .sum::<usize>();
         failure.reason.len() + failure.hint.len() + failure.output.len() + texts
     });
-    256 + 128 * report.instances.len() + failure
+    let instances = report.instances.iter().map(|instance| {
+        128 + 64 * instance.ports.len() + InstanceWarning::PATH_BYTES_MAX * instance.warnings.len()
+    });
+    256 + instances.sum::<usize>() + failure
 }
 
 /// A message whose reports are in a batch.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use swell_pipeline_file::INSTANCES_MAX;
+use swell_pipeline_file::{INSTANCES_MAX, Oversize};
 use swell_values::{
     ids::{
         EnvironmentName, PipelineName, ReleaseId, RepositoryName, RolloutId, ServiceName,
@@ -27,6 +27,8 @@ pub enum InvalidValue {
     Relabeled(String),
     #[error("a service must have from 1 to {INSTANCES_MAX} instances")]
     InstanceCount,
+    #[error(transparent)]
+    TooLarge(Oversize),
     #[error("{service} has no data on {target}")]
     SourceWithoutData { service: ServiceName, target: TargetName },
     #[error("{0} has data on several targets")]

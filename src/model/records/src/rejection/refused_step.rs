@@ -57,6 +57,8 @@ pub enum RefusedStep {
     PassUnchanged,
     #[error("pass a wave that has no healthy target")]
     PassUnhealthy,
+    #[error("succeed without having reached any of its targets")]
+    PassUnreached,
     #[error("pass a gate while more targets have failed than are allowed to")]
     PassFailing,
     #[error("pass a step whose checks have not passed")]

@@ -66,6 +66,8 @@ pub enum Step {
     PushFix,
     /// Commits and pushes a change that takes a build.
     PushChange,
+    /// Makes the settings of a release smaller.
+    ShrinkRelease,
     /// Commits a change, and pushes it to one of these branches.
     PushTo(Vec<String>),
     /// Pushes the newest commit again, after a restore has lost it.

@@ -153,6 +153,12 @@ impl Rollout {
         self.plan.waves.get(self.wave as usize)?.steps.get(self.step as usize)
     }
 
+    /// Whether the current step is the last of its wave.
+    pub fn is_last_step(&self) -> bool {
+        let wave = self.plan.waves.get(self.wave as usize);
+        wave.is_none_or(|wave| self.step as usize + 1 >= wave.steps.len())
+    }
+
     /// Whether the current wave is the last.
     pub fn is_last_wave(&self) -> bool {
         self.wave as usize + 1 >= self.plan.waves.len()

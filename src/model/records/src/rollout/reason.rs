@@ -6,7 +6,7 @@
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use swell_analysis::{Assessment, Carried, Concern, Details, Weight};
-use swell_pipeline_file::{Compare, Thousandths};
+use swell_pipeline_file::{Compare, Oversize, Thousandths};
 use swell_values::{
     digest::Digest,
     ids::{EnvironmentName, PipelineName, RolloutId, ServiceName, TargetName, TaskId},
@@ -207,6 +207,9 @@ pub enum Evidence {
     TooManyFailures { failed: TargetSample, max_failures: u64, cause: Option<FailureCause> },
     /// No target of the wave is healthy, which fails the gate whatever `max_failures` allows.
     NoneHealthy { failed: TargetSample, cause: Option<FailureCause> },
+    /// A rollback reached none of its targets, because they are lost, are cordoned or have no free
+    /// ports.
+    NoneReached { targets: TargetSample },
     /// The batch's deadline has passed, and the targets that are down use up `max_unavailable`, so
     /// no other target can be changed.
     UnavailabilityExhausted { unchanged: TargetSample, unavailable: TargetSample },
@@ -295,6 +298,8 @@ pub enum FailureCause {
     Reported(String),
     /// The target did not become healthy within this batch deadline.
     Deadline(Millis),
+    /// Version 0.2.0 made a release that no target can be sent.
+    TooLarge(Oversize),
 }
 
 /// What a rollout waits for.

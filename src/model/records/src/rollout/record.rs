@@ -472,7 +472,8 @@ chunk_sets!(
     restore_failed,
     late,
     left_out,
-    interrupted
+    interrupted,
+    unreached
 );
 
 impl ChunkSets {

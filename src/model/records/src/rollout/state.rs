@@ -328,6 +328,10 @@ pub struct TargetSets {
     /// failed.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub interrupted: RoaringBitmap,
+    /// Set when the rollout ends as deployed or rolled back: the targets that have not confirmed
+    /// that outcome. Only they may still have users on the release that was replaced.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub unreached: RoaringBitmap,
 }
 
 /// The evidence of one target's failure.

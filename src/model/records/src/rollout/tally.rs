@@ -3,6 +3,7 @@
 //! must say which targets are overdue.
 
 use roaring::RoaringBitmap;
+use swell_values::check::{Check, is_enforced};
 
 use super::Rollout;
 
@@ -62,6 +63,16 @@ impl WaveTally {
     /// The wave's targets that have not been assigned the release.
     pub fn unchanged(&self) -> RoaringBitmap {
         &self.targets - &self.changed
+    }
+
+    /// Whether passing the current step would end `rollout` as deployed, although it had targets
+    /// to change and none of them is healthy on its release.
+    pub fn would_end_unreached(&self, rollout: &Rollout) -> bool {
+        rollout.is_last_wave()
+            && rollout.is_last_step()
+            && rollout.sets.healthy.is_disjoint(&self.members)
+            && !rollout.plan.targets().is_disjoint(&self.members)
+            && is_enforced(Check::ReachesATarget)
     }
 
     /// Whether more targets failed than `max_failures` allows.

@@ -1,6 +1,6 @@
 //! Applies commands on builds, from the queue to the release.
 
-use swell_pipeline_file::PipelineFile;
+use swell_pipeline_file::{Oversize, PipelineFile};
 use swell_records::{
     build::{
         ATTEMPTS_MAX, AttemptEnd, Build, BuildAction, BuildByCommit, BuildFailure, BuildState,
@@ -132,6 +132,14 @@ pub(crate) fn apply<T: Tables>(
             let mut file = PipelineFile::clone(file);
             if file.build.dockerfile.is_some() {
                 file.build.pinned = last_attempt(&mut build)?.built.as_deref().cloned();
+            }
+            let pipeline = context.pipeline(&build.pipeline)?;
+            if let Some(oversize) = pin::oversize(&*context.tables, &pipeline, &file)? {
+                let reason = oversize.to_string();
+                let hint = Oversize::HINT.to_owned();
+                let failure =
+                    BuildFailure { phase: Phase::Package, reason, hint, output: String::new() };
+                return end_attempt(context, build, AttemptEnd::Failed(failure), *log);
             }
             close_attempt(context, &mut build, AttemptEnd::Succeeded, *log)?;
             create_release(context, &mut build, artifact, &file, false)

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use swell_pipeline_file::{PipelineFile, Service};
+use swell_pipeline_file::{Oversize, PipelineFile, Service};
 use swell_records::{
     build::UnusableImage,
     pipeline::Pipeline,
@@ -84,7 +84,7 @@ fn check_entry_points(file: &PipelineFile) -> Result<(), RuleError> {
 /// Returns `file` with each image name pinned to the image that it currently refers to. A name that
 /// also appears in `base` keeps the image pinned there, so that a change of settings does not also
 /// bring in a new image. A service without a name gets the built image. Each service also gets
-/// its team.
+/// its team. Every new release gets its file here, so this is where its size is checked.
 pub(crate) fn pin<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,
@@ -139,6 +139,16 @@ pub(crate) fn would_pin_as<T: Tables>(
     Ok(file == *pinned)
 }
 
+/// The size of the release that [`pin`] would make of `file`, if that is too large. Changes
+/// nothing.
+pub(crate) fn oversize<T: Tables>(
+    tables: &T,
+    pipeline: &Pipeline,
+    file: &PipelineFile,
+) -> Result<Option<Oversize>, RuleError> {
+    Ok(with_images(tables, pipeline, file, None, None)?.0.check_size().err())
+}
+
 /// A name that appears in `kept` keeps the image that is pinned there.
 fn pin_keeping<T: Tables>(
     context: &mut Context<'_, T>,
@@ -148,19 +158,38 @@ fn pin_keeping<T: Tables>(
     base: Option<&PipelineFile>,
     kept: Option<&PipelineFile>,
 ) -> Result<PipelineFile, RuleError> {
-    let team = team_of_release(&*context.tables, &pipeline.name, base)?;
+    let (file, new_images) = with_images(&*context.tables, pipeline, file, base, kept)?;
+    if file.build.dockerfile.is_some() && file.build.pinned.is_none() {
+        return Err(InvalidValue::ImageNotBuilt.into());
+    }
+    check_entry_points(&file)?;
+    file.check_size().map_err(InvalidValue::TooLarge)?;
+
+    for image in new_images {
+        store_layers(context, pipeline, commit, &image)?;
+    }
+    Ok(file)
+}
+
+/// Returns `file` as [`pin_keeping`] pins it, and the images that neither `base` nor `kept` has.
+fn with_images<T: Tables>(
+    tables: &T,
+    pipeline: &Pipeline,
+    file: &PipelineFile,
+    base: Option<&PipelineFile>,
+    kept: Option<&PipelineFile>,
+) -> Result<(PipelineFile, Vec<Arc<Image>>), RuleError> {
+    let team = team_of_release(tables, &pipeline.name, base)?;
     let mut file = file.clone();
-    super::network::resolve(context.tables, pipeline, &mut file)?;
+    super::network::resolve(tables, pipeline, &mut file)?;
+    let mut new_images = Vec::new();
 
     if let Some(base) = base {
         file.build.pinned = base.build.pinned.clone();
     } else if let Some(built) = &file.build.pinned {
-        store_layers(context, pipeline, commit, &built.image)?;
+        new_images.push(Arc::clone(&built.image));
     }
     let built = file.build.pinned.as_ref().map(|built| Arc::clone(&built.image));
-    if file.build.dockerfile.is_some() && built.is_none() {
-        return Err(InvalidValue::ImageNotBuilt.into());
-    }
 
     for service in file.service.values_mut().chain(file.accessory.values_mut()) {
         service.team = team.clone();
@@ -176,13 +205,13 @@ fn pin_keeping<T: Tables>(
             service.pinned = built.clone();
             continue;
         };
-        let image = image_for(context.tables, &pipeline.name, name.as_str())?
+        let image = image_for(tables, &pipeline.name, name.as_str())?
             .ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
-        store_layers(context, pipeline, commit, &image)?;
-        service.pinned = Some(Arc::new(image.for_service()));
+        let image = Arc::new(image.for_service());
+        new_images.push(Arc::clone(&image));
+        service.pinned = Some(image);
     }
-    check_entry_points(&file)?;
-    Ok(file)
+    Ok((file, new_images))
 }
 
 /// Records the layers of `image` as artifacts.

@@ -10,7 +10,7 @@ use swell_records::{
         cordoned_of, members,
     },
     protection::ProtectionRejection,
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{
         BlockReason, Deployment, Purpose, RolloutHead, Settings, Unsplit, deployment_key,
@@ -225,7 +225,8 @@ pub fn planned_for_traffic<T: ReadTables>(
 }
 
 /// Rejects a release that cannot be deployed to the environment, regardless of its targets. Such a
-/// release is quarantined, has lost its artifact, or is not a valid destination for a rollback.
+/// release is quarantined, has lost its artifact, is too large, or is not a valid destination for a
+/// rollback.
 pub(crate) fn check_release<T: ReadTables>(
     tables: &T,
     environment: &Environment,
@@ -264,6 +265,7 @@ pub(crate) fn check_release<T: ReadTables>(
             copies::check_rollback(tables, deployment, release)?;
         }
     }
+    release.file.check_size_in(&environment.name).map_err(InvalidValue::TooLarge)?;
     for digest in release.artifacts() {
         if tables
             .get::<Artifact>(&key(digest.hex().as_str()))?

@@ -49,7 +49,7 @@ pub fn task_spec<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<TaskSpec, R
     Ok(TaskSpec {
         release: DesiredRelease {
             services,
-            ..DesiredRelease::new(&run.environment, &release, &artifact)
+            ..DesiredRelease::without_services(&run.environment, &release, &artifact)
         },
         timeout: run.settings.timeout,
         input: if let Trigger::Manual { input, .. } = run.trigger { input } else { None },

@@ -65,6 +65,9 @@ pub enum ServerToRunner {
     /// All attempts that the runner should be running. This is the first frame of a session, and is
     /// sent again whenever an attempt is added, is canceled or ends.
     Assignments(Vec<Assignment>),
+    /// Assignments that belong to the next [`ServerToRunner::Assignments`], and do not fit into its
+    /// frame.
+    AssignmentsPart(Vec<Assignment>),
     /// The answer to each heartbeat.
     Heartbeat,
     /// Replaces `Heartbeat` as the answer to each heartbeat if the runner belongs to a pool.

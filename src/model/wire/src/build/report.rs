@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
-use swell_pipeline_file::{FILE_BYTES_MAX, PipelineFile};
+use swell_pipeline_file::{Diagnostic, FILE_BYTES_MAX, PipelineFile};
 use swell_records::{
-    build::{AttemptEnd, BuildAction, LossReason, PhaseRecord, facts::AttemptFacts},
+    build::{
+        AttemptEnd, BuildAction, BuildFailure, LossReason, Phase, PhaseRecord, facts::AttemptFacts,
+    },
     rejection::Rejection,
     release::StoredArtifact,
 };
@@ -63,12 +65,14 @@ impl AttemptReport {
                 BuildAction::RecordFacts { build, attempt, facts }
             }
             Self::Succeeded { artifact, file, log } => {
-                let file = PipelineFile::parse(&file).map_err(|found| {
-                    let why =
-                        found.into_iter().next().map(|first| first.message).unwrap_or_default();
-                    Rejection::Invalid { what: "pipeline file".into(), why }
-                })?;
-                BuildAction::Succeed { build, attempt, artifact, file: Box::new(file), log }
+                let file = match PipelineFile::parse(&file) {
+                    Ok(file) => Box::new(file),
+                    Err(found) => {
+                        let end = AttemptEnd::Failed(failure_of_file(found)?);
+                        return Ok(BuildAction::EndAttempt { build, attempt, end, log });
+                    }
+                };
+                BuildAction::Succeed { build, attempt, artifact, file, log }
             }
             Self::Ended { mut end, log } => {
                 match &mut end {
@@ -83,6 +87,20 @@ impl AttemptReport {
                 BuildAction::EndAttempt { build, attempt, end, log }
             }
         })
+    }
+}
+
+/// Fails the build if its release would be too large, which a runner of version 0.2.0 does not
+/// check. No honest runner reports a file with any other problem, so that report is rejected.
+fn failure_of_file(found: Vec<Diagnostic>) -> Result<BuildFailure, Rejection> {
+    match found.into_iter().next() {
+        Some(Diagnostic { code: "too_large", message: reason, help: Some(hint), .. }) => {
+            Ok(BuildFailure { phase: Phase::Package, reason, hint, output: String::new() })
+        }
+        first => {
+            let why = first.map(|first| first.message).unwrap_or_default();
+            Err(Rejection::Invalid { what: "pipeline file".into(), why })
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use swell_pipeline_file::{Port, Service};
+use swell_pipeline_file::{Oversize, Port, Service};
 use swell_records::{
     fleet::observation::AssignedBy,
     placement::{Binding, Placement},
@@ -98,7 +98,7 @@ impl DesiredChange {
 }
 
 /// Computes [`DesiredTarget::hash`] without the desired state itself.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct DesiredHasher(Vec<u8>);
 
 impl DesiredHasher {
@@ -181,8 +181,20 @@ impl DesiredRelease {
         DeploymentId::new(&self.release.pipeline, &self.environment)
     }
 
-    /// `release` as it runs in `environment`, without the ports of any target.
+    /// `release` as it runs in `environment`, without the ports of any target. A release that is
+    /// too large to be sent is [withheld](Self::withheld).
     pub fn new(environment: &EnvironmentName, release: &Release, artifact: &Artifact) -> Self {
+        let bare = Self::without_services(environment, release, artifact);
+        if let Err(Oversize { bytes }) = release.file.check_size_in(environment) {
+            let nothing = Digest::default();
+            return Self {
+                artifact: nothing,
+                manifest: nothing,
+                unpacked_size: ByteSize(bytes),
+                ..bare
+            };
+        }
+
         let mut services = BTreeMap::new();
         for (name, settings) in &release.file.service {
             let settings = Service {
@@ -193,7 +205,15 @@ impl DesiredRelease {
             };
             services.insert(name.clone(), DesiredService::new(settings, BTreeMap::new()));
         }
+        Self { services, ..bare }
+    }
 
+    /// The files of `release`, with nothing to run.
+    pub fn without_services(
+        environment: &EnvironmentName,
+        release: &Release,
+        artifact: &Artifact,
+    ) -> Self {
         Self {
             release: release.id.clone(),
             environment: environment.clone(),
@@ -201,10 +221,21 @@ impl DesiredRelease {
             artifact_size: artifact.size,
             unpacked_size: artifact.unpacked_size,
             manifest: artifact.manifest,
-            services,
+            services: BTreeMap::new(),
             beside: None,
             healing: None,
         }
+    }
+
+    /// The size of the release, if this is only a stand-in for one that is too large to be sent.
+    /// Version 0.2.0 made such releases.
+    ///
+    /// The deployment cannot be left out, because the agent would stop it. The stand-in names an
+    /// artifact that does not exist instead, and has the size in `unpacked_size`. Agents of every
+    /// version report a failure of such a release, and keep running what they have.
+    pub fn withheld(&self) -> Option<Oversize> {
+        let is_stand_in = self.artifact == Digest::default() && self.services.is_empty();
+        is_stand_in.then_some(Oversize { bytes: self.unpacked_size.0 })
     }
 
     /// Adds the fields that depend on `deployment`.
@@ -247,7 +278,7 @@ impl DesiredRelease {
     }
 
     /// The ports of the target, in the order of services and port names.
-    fn ports(
+    pub(crate) fn ports(
         &self,
     ) -> impl Iterator<Item = (&ServiceName, &PortName, impl ExactSizeIterator<Item = u16>)> {
         self.services.iter().flat_map(|(service, desired)| {

@@ -2,7 +2,7 @@
 //! machines. Every server derives the same plan from replicated state. The plan does not depend on
 //! what the target already has.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 use swell_records::{
@@ -39,6 +39,32 @@ pub struct DistributionPlan {
     pub caches: Vec<Peer>,
     /// One swarm for each environment in which the target has something to fetch.
     pub swarms: Vec<Swarm>,
+}
+
+/// The most artifacts in one plan. They take less than 3 MiB.
+const PLANNED_MAX: usize = 8000;
+
+impl DistributionPlan {
+    /// Limits the plan to what fits into a frame. Every rollout has the same share. A target
+    /// fetches the artifacts beyond that share without the help of its neighbors.
+    pub fn bounded(mut self) -> Self {
+        if self.swarms.iter().map(|swarm| swarm.artifacts.len()).sum::<usize>() <= PLANNED_MAX {
+            return self;
+        }
+
+        let all = self.swarms.iter().flat_map(|swarm| &swarm.artifacts);
+        let mut kept: BTreeMap<RolloutId, usize> = all.map(|one| (one.rollout, 0)).collect();
+        let share = PLANNED_MAX / kept.len();
+        for swarm in &mut self.swarms {
+            swarm.artifacts.retain(|planned| {
+                let count = kept.entry(planned.rollout).or_default();
+                *count += 1;
+                *count <= share
+            });
+        }
+        self.swarms.retain(|swarm| !swarm.artifacts.is_empty());
+        self
+    }
 }
 
 /// A target's neighbors in one environment, and the artifacts that they exchange. Being listed here

@@ -149,7 +149,8 @@ fn service_bytes_max(route: &ServiceRoute) -> usize {
         2 + split.services.len() + split.trial().map_or(0, |trial| trial.regions.len())
     };
     let globs = route.proxy.assets.as_ref().map_or(0, Vec::len);
-    let entries = 1 + globs + route.releases.len() + route.split.as_deref().map_or(0, of_split);
+    let settings = globs + route.proxy.callers.len();
+    let entries = 1 + settings + route.releases.len() + route.split.as_deref().map_or(0, of_split);
     INSTANCE_BYTES_MAX * instances + ENTRY_BYTES_MAX * entries
 }
 

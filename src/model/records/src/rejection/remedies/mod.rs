@@ -264,6 +264,7 @@ fn invalid_value(value: &InvalidValue) -> Vec<Remedy> {
         PackageHostUnlisted => remedies![Listing::PackageHosts],
         OpenMirror(host) => remedies![Manage::OpenRegistry(host.clone())],
         ImageQuota { .. } => remedies![Manage::RemoveSomeImage],
+        TooLarge(_) => remedies![Step::ShrinkRelease],
         ImageNotBuilt => remedies![Repeat::WithImage],
         Image(image) => image.remedies(),
         CredentialsInSource => remedies![Manage::SetLogin],

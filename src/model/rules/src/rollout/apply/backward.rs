@@ -245,6 +245,7 @@ pub(crate) fn finish_rollback<T: Tables>(
     let stuck = &missing - unreachable;
     if stuck.is_empty() {
         let reason = EndReason::Restored { unreachable: absent.len() };
+        rollout.sets.unreached = absent;
         return end(context, rollout, RolloutState::RolledBack, Some(reason));
     }
 

@@ -46,6 +46,11 @@ impl EventReason for Evidence {
                 event.data(DataKey::Reason, "none-healthy").data(DataKey::Failed, failed.count);
                 describe_cause(cause.as_ref(), event);
             }
+            Evidence::NoneReached { targets } => {
+                event
+                    .data(DataKey::Reason, "none-reached")
+                    .data(DataKey::Unreachable, targets.count);
+            }
             Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
                 event.data(DataKey::Reason, "unavailability-exhausted");
                 event
@@ -172,6 +177,7 @@ fn describe_cause(cause: Option<&FailureCause>, event: &mut Draft) {
     match cause {
         Some(FailureCause::Reported(why)) => event.why(why),
         Some(FailureCause::Deadline(deadline)) => event.data(DataKey::DeadlineMs, deadline.0),
+        Some(FailureCause::TooLarge(oversize)) => event.data(DataKey::SizeBytes, oversize.bytes),
         None => event,
     };
 }

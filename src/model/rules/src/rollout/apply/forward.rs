@@ -307,6 +307,11 @@ fn check_passable(
     if has_targets_to_change(rollout, &tally) {
         return Err(illegal(rollout, RefusedStep::PassUnchanged));
     }
+    // A person may accept that no target is healthy, but not that none was even changed.
+    let is_accepted = verdict == Verdict::Overridden && !rollout.sets.changed.is_disjoint(members);
+    if tally.would_end_unreached(rollout) && !is_accepted {
+        return Err(illegal(rollout, RefusedStep::PassUnreached));
+    }
     if verdict == Verdict::Overridden {
         return Ok(());
     }
@@ -461,8 +466,7 @@ fn pass<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
 ) -> Result<Subject, RuleError> {
-    let steps = rollout.plan.waves.get(rollout.wave as usize).map_or(0, |wave| wave.steps.len());
-    if rollout.step as usize + 1 < steps {
+    if !rollout.is_last_step() {
         rollout.step += 1;
         if rollout.settings.canary
             && rollout.state == RolloutState::Deploying

@@ -16,6 +16,7 @@ pub(crate) mod restart;
 mod start;
 pub(crate) mod steps;
 pub(crate) mod traffic;
+mod unreached;
 mod urgent;
 mod watch;
 

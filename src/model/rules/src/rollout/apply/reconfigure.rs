@@ -227,6 +227,8 @@ fn copy_release<T: Tables>(
 ) -> Result<ReleaseId, RuleError> {
     let stable = &base.id.clone();
     let mut pipeline = context.pipeline(&stable.pipeline)?;
+    // This may refuse the release, so it comes before any change: a refused rotation is not undone.
+    let file = pin(context, &pipeline, &base.commit, file, Some(&base.file))?;
     pipeline.next_release = Restore::unused_release(context.tables, pipeline.next_release)?;
     let id = pipeline.release(pipeline.next_release);
     pipeline.next_release += 1;
@@ -237,7 +239,6 @@ fn copy_release<T: Tables>(
     }
 
     context.tables.put(&pipeline)?;
-    let file = pin(context, &pipeline, &base.commit, file, Some(&base.file))?;
     let mut reconfigured_by = base.reconfigured_by.clone();
     if file != base.file && !reconfigured_by.contains(by) {
         reconfigured_by.push(by.clone());

@@ -19,7 +19,7 @@ use swell_values::{
     subject::Subject,
 };
 
-use super::{catch_up::follow_stable, event_reason::EventReason, hold, traffic};
+use super::{catch_up::follow_stable, event_reason::EventReason, hold, traffic, unreached};
 use crate::{
     assignment::assigned_release,
     context::{Context, Draft},
@@ -162,6 +162,7 @@ pub(super) fn end<T: Tables>(
         end == RolloutState::Failed && was_forward && rollout.purpose == Purpose::Rollback;
     if gave_up {
         retain_assignments(context, &mut deployment, &rollout)?;
+        unreached::roll_back_on_return(context, &mut deployment, &rollout)?;
     }
 
     if rollout.started_at.is_some()
@@ -183,6 +184,7 @@ pub(super) fn end<T: Tables>(
     }
 
     if end == RolloutState::Deployed {
+        rollout.sets.unreached = unreached::of_deployed(context, &deployment, &rollout)?;
         make_stable(context, &mut deployment, &rollout)?;
     } else if end == RolloutState::Canceled || was_back && end != RolloutState::Preempted {
         // A rollback that turned back may have left the traffic to another rollback, which may have

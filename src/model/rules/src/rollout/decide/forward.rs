@@ -42,6 +42,10 @@ pub(super) fn next<T: ReadTables>(
     seen: &Conditions,
 ) -> Result<Next, TablesError> {
     let wave = wave(rollout, &members(tables, &rollout.environment)?, seen);
+    if let Some(evidence) = too_large(tables, rollout, &wave)? {
+        return Ok(verdict(rollout, Verdict::Fail, evidence));
+    }
+
     // A rollback is judged only after all of its targets have settled or the deadline has passed,
     // because there is no earlier release to go back to.
     let settled = &(&wave.tally.healthy | &wave.tally.failed) | &seen.lost;
@@ -107,6 +111,24 @@ pub(super) fn next<T: ReadTables>(
             Ok(verdict(rollout, Verdict::Pass, evidence))
         }
     }
+}
+
+/// The evidence against a release that its targets cannot be sent. Only version 0.2.0 started such
+/// rollouts, and its agents do not know why they fail.
+fn too_large<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    wave: &Wave,
+) -> Result<Option<Evidence>, TablesError> {
+    if wave.tally.changed.is_empty() || !wave.tally.healthy.is_empty() {
+        return Ok(None);
+    }
+    let Some(release) = tables.get::<Release>(&release_key(&rollout.release))? else {
+        return Ok(None);
+    };
+    let Err(oversize) = release.file.check_size_in(&rollout.environment) else { return Ok(None) };
+    let failed = TargetSample::of(tables, &wave.tally.changed)?;
+    Ok(Some(Evidence::NoneHealthy { failed, cause: Some(FailureCause::TooLarge(oversize)) }))
 }
 
 fn wave(rollout: &Rollout, members: &RoaringBitmap, seen: &Conditions) -> Wave {
@@ -211,18 +233,24 @@ fn converge<T: ReadTables>(
 
 /// Checks that a wave that would otherwise pass has healthy, connected targets, because missing
 /// data never passes a gate. Returns what to do instead of passing, or None if the wave may pass. A
-/// rollback may always pass, because its release was judged before.
+/// rollback needs only one target that has confirmed it, because its release was judged before.
 fn missing_data<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
     seen: &Conditions,
     wave: &Wave,
 ) -> Result<Option<Next>, TablesError> {
-    if rollout.purpose == Purpose::Rollback {
-        return Ok(None);
-    }
-    let number = rollout.wave;
     let tally = &wave.tally;
+    let is_unreached = tally.would_end_unreached(rollout);
+    if rollout.purpose == Purpose::Rollback {
+        if !is_unreached {
+            return Ok(None);
+        }
+        let evidence = unreached_evidence(tables, rollout, seen, wave)?;
+        return Ok(Some(verdict(rollout, Verdict::Fail, evidence)));
+    }
+
+    let number = rollout.wave;
     if is_vacuous(tables, rollout)? {
         return Ok(Some(Next::wait(WaitReason::NoTargetsLeft { wave: number })));
     }
@@ -249,12 +277,15 @@ fn missing_data<T: ReadTables>(
         return failure(tables, rollout, evidence).map(Some);
     }
 
+    let has_earlier_waves = rollout.wave > 0 && !is_unreached;
     let reason = match (tally.targets.is_empty(), tally.changed.is_empty()) {
         // This wave has no targets left, and the earlier waves were judged.
-        (true, _) if rollout.wave > 0 => return Ok(None),
+        (true, _) if has_earlier_waves => return Ok(None),
         // No target of this wave can be changed, and earlier waves have healthy targets. Passing
         // keeps a host that is off for a week from holding up the others.
-        (false, true) if rollout.wave > 0 && !rollout.sets.healthy.is_disjoint(&seen.connected) => {
+        (false, true)
+            if has_earlier_waves && !rollout.sets.healthy.is_disjoint(&seen.connected) =>
+        {
             return Ok(None);
         }
         (true, _) => WaitReason::NoTargetsLeft { wave: number },
@@ -268,6 +299,23 @@ fn missing_data<T: ReadTables>(
         },
     };
     Ok(Some(Next::wait(reason)))
+}
+
+/// Why a rollback has no healthy target: its release failed, or else no target could be reached.
+fn unreached_evidence<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    seen: &Conditions,
+    wave: &Wave,
+) -> Result<Evidence, TablesError> {
+    let failed = &wave.tally.failed - &seen.lost;
+    if failed.is_empty() {
+        return Ok(Evidence::NoneReached {
+            targets: TargetSample::of(tables, &wave.tally.targets)?,
+        });
+    }
+    let cause = cause_among(rollout, wave, &failed);
+    Ok(Evidence::NoneHealthy { failed: TargetSample::of(tables, &failed)?, cause })
 }
 
 /// Chooses the next batch of `changeable`. Targets that left the environment do not count as
@@ -340,10 +388,12 @@ fn verdict(rollout: &Rollout, verdict: Verdict, evidence: Evidence) -> Next {
 
 /// The cause of the first failure that counts against the wave.
 fn cause(rollout: &Rollout, wave: &Wave) -> Option<FailureCause> {
-    let reported = rollout
-        .failures
-        .iter()
-        .find(|kept| !kept.reverting && wave.tally.counted.contains(kept.target));
+    cause_among(rollout, wave, &wave.tally.counted)
+}
+
+fn cause_among(rollout: &Rollout, wave: &Wave, failed: &RoaringBitmap) -> Option<FailureCause> {
+    let reported =
+        rollout.failures.iter().find(|kept| !kept.reverting && failed.contains(kept.target));
     match reported {
         Some(failed) => Some(FailureCause::Reported(bounded(&failed.failure.reason))),
         None if !wave.tally.overdue.is_empty() => {
