@@ -500,6 +500,7 @@ impl Behavior {
 fn failure() -> TargetFailure {
     TargetFailure {
         service: None,
+        missing_data: None,
         reason: "the simulated instance ended with exit 1 before it was healthy".to_owned(),
         hint: format!("lower {FAIL_PERCENT}"),
         exit: Some("exit 1".to_owned()),

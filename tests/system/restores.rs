@@ -1,6 +1,7 @@
 //! A restore changes nothing on the fleet, under traffic.
 
 mod full;
+mod new_machine;
 
 use std::{
     fs,

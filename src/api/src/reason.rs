@@ -10,8 +10,8 @@ use swell_records::{
     rejection::Rejection,
     release::REF_MOVED,
     rollout::{
-        BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, Rollout,
-        RolloutHead, StartReason, TargetSample, WaitReason,
+        BlockReason, EndReason, Evidence, FailedTarget, FailureCause, PauseReason, RollbackReason,
+        Rollout, RolloutHead, StartReason, TargetSample, WaitReason,
     },
     task::TaskState,
 };
@@ -149,17 +149,11 @@ pub fn not_restored(rollout: &RolloutHead, stuck: &TargetSample) -> String {
 
 /// The hint for targets that could not be reverted. Uses the hint of the first such target that
 /// reported a failure.
-pub fn not_restored_hint(rollout: &Rollout) -> String {
-    match rollout
-        .failures
-        .iter()
-        .find(|failed| failed.reverting && rollout.sets.restore_failed.contains(failed.target))
-    {
-        Some(failed) => failed.failure.hint.clone(),
-        None => {
-            format!("see which targets are not healthy now with `swell why {}`", rollout.pipeline)
-        }
-    }
+pub fn not_restored_hint(rollout: &Rollout) -> Option<String> {
+    let is_stuck = |failed: &&FailedTarget| {
+        failed.reverting && rollout.sets.restore_failed.contains(failed.target)
+    };
+    rollout.failures.iter().find(is_stuck).map(|failed| failed.failure.hint.clone())
 }
 
 /// Renders the reason why an attempt is lost. `runner` is the subject of the sentence, such as
@@ -196,7 +190,7 @@ pub fn block(reason: &BlockReason) -> String {
             format!("the accessory {accessory} is being deployed by {id}")
         }
         BlockReason::Accessory { accessory, rollout: None } => {
-            format!("the accessory {accessory} is not healthy; see `swell why {accessory}`")
+            format!("the accessory {accessory} is not healthy")
         }
         BlockReason::Restart => "targets are restarting in this environment".to_owned(),
         BlockReason::Recheck { rollout, is_held: false } => {

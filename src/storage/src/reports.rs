@@ -68,6 +68,7 @@ mod tests {
         let (reason, hint, output) = Default::default();
         let failure = TargetFailure {
             service: None,
+            missing_data: None,
             reason,
             hint,
             exit: None,

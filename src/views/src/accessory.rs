@@ -18,10 +18,7 @@ use swell_rules::{
 };
 use swell_values::ids::{DeploymentId, EnvironmentName, PipelineName};
 
-use crate::{
-    detachment::{detachment_view, stopped_jobs},
-    fleet::deployment_view,
-};
+use crate::{detachment::stopped_jobs, fleet::deployment_view};
 
 /// The accessories of `pipeline` in all environments, each with the newest entry of its history.
 pub fn accessory_views<T: ReadTables>(
@@ -38,7 +35,9 @@ pub fn accessory_views<T: ReadTables>(
         deployment.history.truncate(1);
 
         let stopped = detached.as_ref().and_then(notice_of_stopped_jobs);
-        let (notice, hint) = stopped.or_else(|| notice_and_hint(&id, &standing)).unzip();
+        let stopped = stopped.zip(deployment.detached.as_ref().map(|view| view.hint.clone()));
+        let remedies = deployment.health.hint.as_ref();
+        let (notice, hint) = stopped.or_else(|| notice_and_hint(&id, &standing, remedies)).unzip();
         views.push(AccessoryView {
             name: id.pipeline.accessory().map(|name| name.to_string()).unwrap_or_default(),
             image,
@@ -104,14 +103,18 @@ fn changes(standing: &Standing) -> Vec<String> {
     changes.keys.iter().cloned().chain(secrets).collect()
 }
 
-fn notice_of_stopped_jobs(comparison: &Comparison) -> Option<(String, String)> {
+fn notice_of_stopped_jobs(comparison: &Comparison) -> Option<String> {
     let DeploymentId { pipeline, environment } = &comparison.deployment;
     let jobs = stopped_jobs(comparison)?;
-    let notice = format!("{pipeline} in {environment} is detached, so {jobs}");
-    Some((notice, detachment_view(comparison).hint))
+    Some(format!("{pipeline} in {environment} is detached, so {jobs}"))
 }
 
-fn notice_and_hint(id: &DeploymentId, standing: &Standing) -> Option<(String, String)> {
+/// `remedies` are the words for what starts an accessory that does not run.
+fn notice_and_hint(
+    id: &DeploymentId,
+    standing: &Standing,
+    remedies: Option<&String>,
+) -> Option<(String, String)> {
     let DeploymentId { pipeline, environment } = id;
     let named = format!("{pipeline} in {environment}");
     let apply = swell_api::remedy::command(&Remedy::start(id, Consent::default()));
@@ -123,7 +126,7 @@ fn notice_and_hint(id: &DeploymentId, standing: &Standing) -> Option<(String, St
         ),
         Standing::Stopped => (
             format!("{named} is defined, but does not run"),
-            format!("the next deploy starts it, and so does `{apply}`"),
+            remedies.cloned().unwrap_or_else(|| "the next deploy starts it".to_owned()),
         ),
         Standing::Unused => (
             format!("{named} still runs, but no deployed release defines it"),

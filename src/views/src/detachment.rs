@@ -1,12 +1,11 @@
 //! Explains how a detached deployment differs from its targets.
 
 use swell_api::{fleet::detachment::DetachmentView, reason::targets};
-use swell_records::restore::RestoreRejection;
 use swell_rules::detachment::{Comparison, Difference, StoppedJobs};
-use swell_values::ids::{DeploymentId, ReleaseId};
+use swell_values::ids::ReleaseId;
 
-/// The view of a detached deployment.
-pub fn detachment_view(comparison: &Comparison) -> DetachmentView {
+/// The view of a detached deployment, whose remedies have the words `hint`.
+pub fn detachment_view(comparison: &Comparison, hint: Option<String>) -> DetachmentView {
     let backup = comparison.recorded.as_ref().map(ReleaseId::to_string);
     let mut phrases =
         vec![format!("the backup says {}", backup.as_deref().unwrap_or("that nothing runs"))];
@@ -22,7 +21,7 @@ pub fn detachment_view(comparison: &Comparison) -> DetachmentView {
         backup,
         running: comparison.running.iter().map(|(release, _)| release.to_string()).collect(),
         summary: phrases.join("; "),
-        hint: hint(comparison),
+        hint: hint.unwrap_or_else(|| attaches(comparison)),
     }
 }
 
@@ -64,63 +63,13 @@ fn phrase(difference: &Difference) -> Option<String> {
     })
 }
 
-/// The next step, in the order in which a person has to take them.
-fn hint(comparison: &Comparison) -> String {
-    let Comparison { deployment, differences, .. } = comparison;
-    if let Some(rollout) = comparison.rollout {
-        return format!("it attaches when {rollout} has deployed its release");
+/// Says when a deployment attaches that needs no person.
+fn attaches(comparison: &Comparison) -> String {
+    match comparison.rollout {
+        Some(rollout) => format!("it attaches when {rollout} has deployed its release"),
+        None if comparison.differences.is_empty() => {
+            "it attaches once all targets and gateways have reported or timed out".to_owned()
+        }
+        None => format!("wait for the deploy of {}", comparison.deployment.pipeline.owner()),
     }
-    if differences.is_empty() {
-        return "it attaches once all targets and gateways have reported or timed out".to_owned();
-    }
-    if let Some(first) = differences.iter().find_map(|one| before_deploy(deployment, one)) {
-        return first;
-    }
-
-    let create = match (comparison.lacks_environment, comparison.lacks_pipeline) {
-        (true, true) => "create the environment and the pipeline, ",
-        (true, false) => "create the environment, ",
-        (false, true) => "create the pipeline, ",
-        (false, false) => "",
-    };
-    let DeploymentId { pipeline, environment } = deployment;
-    let (verb, effect) = if pipeline.is_accessory() {
-        ("accessory apply", ", which restarts it")
-    } else {
-        ("deploy", "")
-    };
-    let deploy_owner = if comparison.awaits_owner {
-        format!("deploy {}, ", pipeline.owner())
-    } else {
-        String::new()
-    };
-    // Without a release, a deploy takes the newest one, which may be quarantined or held back.
-    let release = match (comparison.running.as_slice(), &comparison.recorded) {
-        ([(running, _)], Some(recorded)) if running == recorded && !pipeline.is_accessory() => {
-            format!(" --release {}", recorded.number)
-        }
-        _ => String::new(),
-    };
-    format!(
-        "{create}repeat later pushes and changes of secrets, {deploy_owner}and run \
-         `swell {verb} {pipeline} -e {environment}{release}`{effect}; or undeploy it"
-    )
-}
-
-fn before_deploy(deployment: &DeploymentId, difference: &Difference) -> Option<String> {
-    Some(match difference {
-        Difference::Silent(_) => {
-            "connect the missing targets, or remove them with `swell fleet rm TARGET`".to_owned()
-        }
-        Difference::Strangers(_) => {
-            "join the unknown targets again; after a deploy they would get no requests".to_owned()
-        }
-        Difference::Data { service, .. } => {
-            let service = service.clone();
-            swell_api::remedy::hint_for(
-                &RestoreRejection::DataConflict { deployment: deployment.clone(), service }.into(),
-            )
-        }
-        _ => return None,
-    })
 }

@@ -92,14 +92,17 @@ pub fn deployment_view<T: ReadTables>(
         at: kept.at.0,
     };
     let domains = Domain::leading_to(tables, &deployment.id())?;
+    let health = health_view(tables, &deployment, connected)?;
+    let comparison = Comparison::of(tables, &deployment)?;
+    let detached = comparison.map(|comparison| detachment_view(&comparison, health.hint.clone()));
 
     Ok(DeploymentView {
-        health: health_view(tables, &deployment, connected)?,
+        health,
         traffic: RecentTrafficView::of(&deployment, recent),
         split: SplitView::present(&deployment),
         watch: watch_view(&deployment),
         flag_warning: FlagWarningView::of(&deployment),
-        detached: Comparison::of(tables, &deployment)?.as_ref().map(detachment_view),
+        detached,
         restart: deployment
             .restart
             .as_ref()

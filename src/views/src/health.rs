@@ -9,7 +9,7 @@ use swell_api::{
         targets::TargetSet,
     },
     open::Open,
-    reason,
+    reason, remedy,
     traffic::judgment,
 };
 use swell_records::{
@@ -18,18 +18,18 @@ use swell_records::{
         connected,
         observation::{Observation, observation_key},
     },
-    health::TargetHealth,
+    health::{HealthState, TargetHealth},
     rollout::{
         Deployment, Restart, RestartState, RolloutHead, RolloutState, SAMPLE_NAMES_MAX,
         TargetSample, deployment_key,
     },
     tables::{ReadTables, TablesError},
 };
-use swell_rules::{failing_requests::Advice, health::DeploymentHealth};
+use swell_rules::{failing_requests::Advice, health::DeploymentHealth, remedy::for_health};
 use swell_values::ids::DeploymentId;
 
 use crate::{
-    condition,
+    advice,
     services::service_health_view,
     targets::{name_of, target_set},
 };
@@ -67,7 +67,11 @@ pub fn health_view<T: ReadTables>(
     }
 
     let shortages = Vec::from_iter(services.iter().filter_map(ServiceHealthView::shortage));
-    let mut summary = if shortages.is_empty() {
+    let mut summary = if let Some(why) = why_stopped(deployment)
+        && health.state() == HealthState::Stopped
+    {
+        why.to_owned()
+    } else if shortages.is_empty() {
         format!("{healthy} of {total} targets healthy")
     } else {
         shortages.join("; ")
@@ -99,6 +103,8 @@ pub fn health_view<T: ReadTables>(
         summary += "; none of its gateways is connected";
     }
     let advice = if health.blames_release() { Some(Advice::of(tables, deployment)?) } else { None };
+    let remedies = for_health(tables, deployment, &health)?;
+    let is_explained = health.failing.is_some() || !remedies.is_empty();
     let versions = health.releases.iter().rev().map(|(release, of)| VersionView {
         release: release.to_string(),
         targets: of.targets,
@@ -107,7 +113,8 @@ pub fn health_view<T: ReadTables>(
     Ok(HealthView {
         state: Open::Known(health.state()),
         summary,
-        hint: hint(deployment, &health, &services, advice.as_ref()),
+        hint: if is_explained { advice::hint(advice.as_ref(), &remedies) } else { None },
+        remedies: remedy::views(&remedies),
         services,
         blames_release: advice == Some(Advice::RollBack),
         total,
@@ -121,25 +128,15 @@ pub fn health_view<T: ReadTables>(
     })
 }
 
-/// One remedy for each problem of a deployment.
-fn hint(
-    deployment: &Deployment,
-    health: &DeploymentHealth,
-    services: &[ServiceHealthView],
-    advice: Option<&Advice>,
-) -> Option<String> {
-    let mut hints = Vec::from_iter(services.iter().find_map(|service| service.remedy.clone()));
-    let is_said = !hints.is_empty() && advice == Some(&Advice::RestoreInstances);
-    if let Some(advice) = advice
-        && health.failing.is_some()
-        && !is_said
-    {
-        hints.push(condition::advice(advice, &deployment.id()));
+/// Says why a deployment has no instances, if it is not simply undeployed.
+fn why_stopped(deployment: &Deployment) -> Option<&'static str> {
+    if deployment.is_detached() {
+        Some("no target has run it since the cluster was restored")
+    } else if deployment.pipeline.is_accessory() && !deployment.is_in_use() {
+        Some("it was undeployed, or has never started")
+    } else {
+        None
     }
-    if health.lacks_gateway {
-        hints.push(condition::NO_GATEWAY_REMEDY.to_owned());
-    }
-    (!hints.is_empty()).then(|| hints.join("; "))
 }
 
 fn first_failure<T: ReadTables>(

@@ -2,6 +2,7 @@
 //! `api`, which clients share. A view decides nothing.
 
 pub mod accessory;
+mod advice;
 pub mod build;
 pub mod build_reason;
 mod calls;

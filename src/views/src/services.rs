@@ -1,6 +1,6 @@
 //! Builds the view of one service's health.
 
-use swell_api::fleet::services::{ServiceHealthView, shortfall_remedy, shortfall_why};
+use swell_api::fleet::services::{ServiceHealthView, shortfall_why};
 use swell_records::{
     rollout::{Deployment, SAMPLE_NAMES_MAX},
     tables::{ReadTables, TablesError},
@@ -33,6 +33,5 @@ pub fn service_health_view<T: ReadTables>(
         targets: target_set(tables, &health.targets, SAMPLE_NAMES_MAX)?,
         data: data.transpose()?,
         shortfall: shortfall.map(shortfall_why),
-        remedy: shortfall.map(|shortfall| shortfall_remedy(shortfall, &deployment.id(), name)),
     })
 }

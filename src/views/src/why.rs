@@ -1,13 +1,30 @@
 //! Finds circumstances that explain the end of a rollout.
 
-use swell_api::reason;
+use swell_api::{fleet::health::HealthView, reason};
 use swell_records::{
+    fleet::connected,
     remedy::Remedy,
     restore::Consent,
     rollout::{Deployment, Rollout, StartReason, TargetSample, deployment_key},
     tables::{ReadTables, TablesError},
 };
 use swell_rules::rollout::blame::targets_to_blame;
+
+use crate::health::health_view;
+
+/// The health of the deployment of an ended `rollout`, unless a later rollout has taken its place.
+/// Its remedies are then the way on from that rollout.
+pub fn health_since<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+) -> Result<Option<HealthView>, TablesError> {
+    let deployment = Deployment::load(tables, &rollout.deployment_id())?;
+    let is_last = deployment.history.first().is_some_and(|last| last.rollout == rollout.id);
+    if !is_last || deployment.open_rollouts().next().is_some() {
+        return Ok(None);
+    }
+    health_view(tables, &deployment, &connected(tables)?).map(Some)
+}
 
 /// The hint for a rollout whose trouble is not its release: it waits behind another rollout, or its
 /// machines made it fail.

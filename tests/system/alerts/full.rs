@@ -270,7 +270,7 @@ fn broken_bodies_fail_a_deployment_and_the_hint_promotes_their_fix() {
     client.wait_until("the hint promotes the fix", |_| {
         let status = client.ok(&["status"]);
         assert!(!status.contains("swell rollback"), "{status}");
-        status.contains("the new one does not; run `swell promote r2 --all --why TEXT`")
+        status.contains("the new one does not;") && status.contains("`swell promote r2 --all --why")
     });
 
     client.ok(&["promote", "r2", "--all", "--why", "the fix"]);

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::{
     addresses::{AddressRange, GrantedAddress},
-    refusal::Refusal,
+    refusal::{Blame, Refusal},
 };
 use swell_pipeline_file::Service;
 use swell_sandbox::shim::{is_capability, is_system_call};
@@ -195,7 +195,7 @@ impl Policy {
         let grant = self.grant_of(pipeline);
         let refuse = |what: String, instead: &str, setting: String| {
             Err(Refusal {
-                blames_target: false,
+                blame: Blame::Release,
                 reason: format!("this target's policy refuses service {name} of {pipeline} {what}"),
                 hint: format!(
                     "{instead} in swell.toml, or ask the target's operator for {setting} in the agent's file"
@@ -208,7 +208,7 @@ impl Policy {
             let team = &service.team;
             let setting = granted(format!("teams = [\"{team}\"]"));
             return Err(Refusal {
-                blames_target: false,
+                blame: Blame::Release,
                 reason: format!("this target's grant for {pipeline} is not for team {team}"),
                 hint: format!("ask the target's operator for {setting} in the agent's file"),
             });

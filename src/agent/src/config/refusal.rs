@@ -4,14 +4,23 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub(crate) struct Refusal {
-    /// Whether any release would be refused, for example because a disk is not mounted.
-    pub blames_target: bool,
+    pub blame: Blame,
     pub reason: String,
     pub hint: String,
 }
 
+/// What is at fault if an instance cannot start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Blame {
+    Release,
+    /// Any release would be refused on this target.
+    Target,
+    /// The service's data is not there, for example because a disk is not mounted.
+    MissingData,
+}
+
 impl Refusal {
     pub fn new(reason: impl Into<String>, hint: &str) -> Self {
-        Self { blames_target: false, reason: reason.into(), hint: hint.to_owned() }
+        Self { blame: Blame::Release, reason: reason.into(), hint: hint.to_owned() }
     }
 }

@@ -8,7 +8,7 @@ use super::{
     pipeline::{Pipeline, StepError},
 };
 use crate::{
-    config::refusal::Refusal,
+    config::refusal::{Blame, Refusal},
     decide::{Observed, Process},
     processes::{
         failure_details::{self, LastSeen},
@@ -107,7 +107,7 @@ impl Pipeline {
             }
             Err(error) => {
                 return Err(Refusal {
-                    blames_target: false,
+                    blame: Blame::Release,
                     reason: format!(
                         "failed to start service {}: {}",
                         instance.service,
@@ -198,7 +198,7 @@ impl Pipeline {
         });
         let Ok(Some((name, port, who))) = looked.await else { return Ok(()) };
         Err(Refusal {
-            blames_target: false,
+            blame: Blame::Release,
             reason: format!("port {port} ({name}) of service {} is in use by {who}", instance.service),
             hint: "stop that program, or change the agent's `ports`, or give the service another fixed port in swell.toml"
                 .to_owned(),

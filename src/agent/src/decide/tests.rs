@@ -106,6 +106,7 @@ fn failure() -> TargetFailure {
     let text = String::new;
     TargetFailure {
         service: None,
+        missing_data: None,
         reason: text(),
         hint: text(),
         exit: None,

@@ -15,7 +15,10 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::data_dirs::{self, Owner};
-use crate::{config::refusal::Refusal, state::data_folder::MAGIC};
+use crate::{
+    config::refusal::{Blame, Refusal},
+    state::data_folder::MAGIC,
+};
 use swell_sandbox::shim::IMAGE_IDS;
 use swell_system::checksummed_file::{self, Error};
 use swell_values::ids::DeploymentId;
@@ -91,6 +94,11 @@ impl BoundData {
     pub fn is_present(&self, id: &DeploymentId) -> bool {
         let uses = self.lock().get(id).cloned().unwrap_or_default();
         uses.keys().any(|path| path.exists())
+    }
+
+    /// Whether no deployment has ever used a directory here.
+    pub fn is_blank(&self) -> bool {
+        self.lock().is_empty()
     }
 
     /// Refuses if a directory that must hold data is missing. Changes nothing.
@@ -185,7 +193,7 @@ impl Directory {
 fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Result<(), Refusal> {
     let path = directory.path.display();
     let lost = |how: &str| Refusal {
-        blames_target: true,
+        blame: Blame::MissingData,
         reason: format!("the data directory {path} {how}"),
         hint: lost_hint(wanted, directory),
     };
@@ -212,14 +220,14 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
             "it may be a stale copy, so mount its disk; if it has the right data, run `{} --copied`",
             wanted.move_here
         );
-        return Err(Refusal { blames_target: true, reason, hint });
+        return Err(Refusal { blame: Blame::MissingData, reason, hint });
     }
 
     let is_first_use = all.iter().all(|one| one.used.is_none() && !one.is_expected);
     if wanted.data.starts_empty && is_first_use && !directory.is_empty() {
         let reason = format!("the data directory {path} should start empty, but holds files");
         let hint = "move them away; the agent never deletes data".to_owned();
-        return Err(Refusal { blames_target: true, reason, hint });
+        return Err(Refusal { blame: Blame::Target, reason, hint });
     }
 
     let was_copied = directory.is_expected && !directory.is_familiar && wanted.data.binding > 0;
@@ -229,7 +237,7 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     {
         let reason = format!("files in the data directory {path} belong to another user");
         return Err(Refusal {
-            blames_target: true,
+            blame: Blame::Target,
             reason,
             hint: owner.chown_hint(&directory.path, *former),
         });

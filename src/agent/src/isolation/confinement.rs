@@ -21,7 +21,7 @@ use crate::{
     config::{
         options::{AgentError, AgentOptions},
         policy::Policy,
-        refusal::Refusal,
+        refusal::{Blame, Refusal},
     },
     state::{
         journal::Instance,
@@ -289,7 +289,7 @@ impl Confinement {
 
         let link = format!("ln -s {pipeline} {}~ENVIRONMENT", former.display());
         Err(Refusal {
-            blames_target: true,
+            blame: Blame::Target,
             reason: format!("version 0.1.0 left data of {pipeline} for an unknown environment"),
             hint: format!("name the data's environment: run `{link}` on {}", self.target),
         })
@@ -298,6 +298,11 @@ impl Confinement {
     /// Whether this target holds data of the deployment. Blocking.
     pub fn holds_data(&self, id: &DeploymentId) -> bool {
         self.data.is_present(id)
+    }
+
+    /// Whether this agent has never opened a data directory.
+    pub fn never_had_data(&self) -> bool {
+        self.data.is_blank()
     }
 
     /// Finds or creates the data directories of `instance`: see [`BoundData::open`].

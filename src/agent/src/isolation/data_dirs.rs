@@ -23,7 +23,7 @@ use nix::{
     unistd::{Gid, Uid, UnlinkatFlags, User, fchown, geteuid, unlinkat},
 };
 
-use crate::config::refusal::Refusal;
+use crate::config::refusal::{Blame, Refusal};
 use swell_sandbox::shim::IMAGE_IDS;
 
 /// Maximum number of symlinks followed in one path, as in the kernel (path_resolution(7)).
@@ -68,7 +68,7 @@ pub(crate) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
     let folder = folder.display();
     let hint = "check the directory named in the service's `data`";
     let failed = |reason: String| Refusal {
-        blames_target: false,
+        blame: Blame::Release,
         reason: format!("failed to prepare the data directory {folder}: {reason}"),
         hint: hint.to_owned(),
     };
@@ -77,7 +77,7 @@ pub(crate) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
         Ok(found) => std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))
             .map_err(|error| failed(error.to_string())),
         Err(DataDirError::Taken { owner, user }) => Err(Refusal {
-            blames_target: false,
+            blame: Blame::Release,
             reason: format!(
                 "the data directory {folder} belongs to {}, not to {user}",
                 name_of(owner)

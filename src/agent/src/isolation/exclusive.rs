@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    config::refusal::Refusal,
+    config::refusal::{Blame, Refusal},
     state::{attempt_key::AttemptKey, journal::Instance},
 };
 use swell_pipeline_file::Service;
@@ -79,7 +79,7 @@ fn conflict(reserved: &Reservations, id: &DeploymentId, resource: &Resource) -> 
         .iter()
         .find(|((other, _), resources)| other.is_sibling_of(id) && resources.contains(resource))?;
     let refusal = |what: String, instead: &str| Refusal {
-        blames_target: false,
+        blame: Blame::Release,
         reason: format!("{other} has {what} on this target, and environments cannot share it"),
         hint: format!("{instead} in swell.toml, or run the environments on different targets"),
     };

@@ -25,7 +25,10 @@ use super::{
     tools,
 };
 use crate::{
-    config::{addresses::AddressRange, refusal::Refusal},
+    config::{
+        addresses::AddressRange,
+        refusal::{Blame, Refusal},
+    },
     host_info::{FLAGS_VARIABLE, HostInfo},
     state::journal::Instance,
 };
@@ -211,7 +214,7 @@ fn without_isolation(instance: &Instance, network: &Network) -> Result<Starting,
 
 fn unavailable(instance: &Instance, why: &str, hint: &str) -> Refusal {
     let reason = format!("failed to give {} a private network: {why}", instance.service);
-    Refusal { blames_target: true, ..Refusal::new(reason, hint) }
+    Refusal { blame: Blame::Target, ..Refusal::new(reason, hint) }
 }
 
 async fn resolve(url: &str) -> Option<Vec<IpAddr>> {

@@ -6,7 +6,11 @@ use std::path::Path;
 use nix::sys::signal::Signal;
 
 use super::listeners::{ONLY_LOOPBACK, OTHER_PORT};
-use crate::{config::refusal::Refusal, decide::Fault, state::journal::Instance};
+use crate::{
+    config::refusal::{Blame, Refusal},
+    decide::Fault,
+    state::journal::Instance,
+};
 use swell_records::fleet::observation::{InstanceWarning, TargetFailure};
 use swell_sandbox::{
     shim::{ExitRecord, Outcome},
@@ -122,13 +126,16 @@ pub(crate) fn exit_text(record: &ExitRecord) -> String {
 pub(crate) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> TargetFailure {
     let (reason, hint) = explain(instance, fault, seen);
     let hint = if seen.disk_full { DISK_FULL_HINT.to_owned() } else { hint };
-    if seen.refusal.as_ref().is_some_and(|refusal| refusal.blames_target) {
+    let blame = seen.refusal.as_ref().map_or(Blame::Release, |refusal| refusal.blame);
+    if blame != Blame::Release {
         // A failure that belongs to no service does not quarantine the release.
-        return failure_without_instance(reason, hint);
+        let missing_data = (blame == Blame::MissingData).then(|| instance.service.clone());
+        return TargetFailure { missing_data, ..failure_without_instance(reason, hint) };
     }
 
     TargetFailure {
         service: Some(instance.service.clone()),
+        missing_data: None,
         reason: cut(reason),
         hint: cut(hint),
         exit: seen.exit.as_ref().map(exit_text).map(cut),
@@ -145,6 +152,7 @@ pub(crate) fn slow_start(instance: &Instance, answer: &str) -> TargetFailure {
     let reason = format!("no probe of service {service} of {release} has passed yet: {result}");
     TargetFailure {
         service: Some(service.clone()),
+        missing_data: None,
         probe: Some(with_output(answer)),
         ..failure_without_instance(reason, hint_of_answer(answer).to_owned())
     }
@@ -156,6 +164,7 @@ pub(crate) fn failure_without_instance(reason: String, hint: String) -> TargetFa
     let hint = cut(hint);
     TargetFailure {
         service: None,
+        missing_data: None,
         reason,
         hint,
         exit: None,

@@ -178,6 +178,7 @@ async fn inventory(context: &Context, desired: Option<DesiredTarget>) -> Invento
         flags_digest(&flags)
     });
 
+    inventory.never_had_data = context.host.confinement.never_had_data();
     for (id, held) in &mut inventory.deployments {
         let data = context.data_dir.clone();
         let folder = context.layout().folder(id);

@@ -337,6 +337,7 @@ mod tests {
             let reason = "x".repeat(PARTS_BYTES_MAX / 3);
             let failure = Some(TargetFailure {
                 service: None,
+                missing_data: None,
                 reason,
                 hint: String::new(),
                 exit: None,

@@ -3,12 +3,17 @@
 use serde::{Deserialize, Serialize};
 use swell_records::{
     condition::{Condition, ConditionKind},
+    remedy::{Look, Remedy},
     rollout::RolloutHead,
 };
 use swell_values::{subject::Subject, units::Timestamp};
 use utoipa::ToSchema;
 
-use crate::{open::Open, reason};
+use crate::{
+    open::Open,
+    reason,
+    remedy::{self, RemedyView},
+};
 
 /// The conditions that hold now.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -42,12 +47,15 @@ pub struct ConditionView {
     pub detail: Option<String>,
     /// What to do about it.
     pub remedy: String,
+    /// The remedies that `remedy` names, best first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<RemedyView>,
     /// Time at which the condition began. Null for a failure that is too new to notify anybody.
     pub since: Option<u64>,
 }
 
 impl ConditionView {
-    pub fn new(condition: Condition, since: Option<Timestamp>) -> Self {
+    pub fn new(condition: Condition, remedies: &[Remedy], since: Option<Timestamp>) -> Self {
         let environment = match &condition.subject {
             Subject::Environment(name) => Some(name.to_string()),
             _ => None,
@@ -62,13 +70,19 @@ impl ConditionView {
             summary: condition.summary,
             detail: condition.detail,
             remedy: condition.remedy,
+            remedies: remedy::views(remedies),
             since: since.map(|since| since.0),
         }
     }
 
     /// The notice for a rollout that needs a decision or was rolled back. `waits_for` comes from
-    /// the rollout's view.
-    pub fn rollout(kind: ConditionKind, rollout: &RolloutHead, waits_for: Option<String>) -> Self {
+    /// the rollout's view, and `remedies` are those of its deployment.
+    pub fn rollout(
+        kind: ConditionKind,
+        rollout: &RolloutHead,
+        waits_for: Option<String>,
+        mut remedies: Vec<Remedy>,
+    ) -> Self {
         let RolloutHead { id, release, environment, .. } = rollout;
         let is_blocked = rollout.started_at.is_none();
         let summary = match kind {
@@ -85,6 +99,7 @@ impl ConditionView {
         };
         let since = rollout.ended_at.or(rollout.paused.as_ref().map(|pause| pause.at));
 
+        remedies.push(Look::Why(Subject::Rollout(*id)).into());
         let subject = Subject::Rollout(*id).to_string();
         Self {
             id: format!("{subject}/notice"),
@@ -95,7 +110,8 @@ impl ConditionView {
             environment: Some(environment.to_string()),
             summary,
             detail,
-            remedy: format!("run `swell why {id}`"),
+            remedy: remedy::hint(&remedies),
+            remedies: remedy::views(&remedies),
             since: since.map(|since| since.0),
         }
     }

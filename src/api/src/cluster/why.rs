@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{build::BuildView, event::EventView, rollout::RolloutView};
+use crate::{build::BuildView, event::EventView, remedy::RemedyView, rollout::RolloutView};
 
 /// Explanation of the state of a build or rollout.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -14,6 +14,9 @@ pub struct WhyView {
     pub summary: String,
     /// Advice on what to do, if anything can be done.
     pub hint: Option<String>,
+    /// The remedies that `hint` begins with, best first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<RemedyView>,
     /// The build, if `id` names one.
     pub build: Option<BuildView>,
     /// The rollout, if `id` names one.

@@ -9,7 +9,7 @@ use swell_records::{
 use utoipa::ToSchema;
 
 use super::{failure::FailedTargetView, services::ServiceHealthView, targets::TargetSet};
-use crate::open::Open;
+use crate::{open::Open, remedy::RemedyView};
 
 /// Current health of a pipeline in an environment. Each target is counted in one of `healthy`,
 /// `starting`, `unhealthy` and `unreachable`.
@@ -20,8 +20,11 @@ pub struct HealthView {
     pub state: Open<HealthState>,
     /// The overall health, in a phrase.
     pub summary: String,
-    /// What to do about missing instances, missing gateways or failing requests.
+    /// What to do if the deployment is not healthy or cannot move on, in a sentence.
     pub hint: Option<String>,
+    /// The remedies that `hint` names, best first. None if the deployment only needs time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<RemedyView>,
     /// Whether the release itself looks broken, so that a rollback may help. False if targets are
     /// only unreachable, or if an irreversible release is in the way.
     pub blames_release: bool,

@@ -7,9 +7,7 @@ use swell_records::{
     lifecycle::InstanceChange,
     placement::{Absence, MovedData, Shortfall},
 };
-use swell_values::ids::{
-    DeploymentId, EnvironmentName, PipelineName, PortName, ServiceName, TargetName,
-};
+use swell_values::ids::{EnvironmentName, PipelineName, PortName, ServiceName, TargetName};
 use utoipa::{IntoParams, ToSchema};
 
 use super::targets::TargetSet;
@@ -42,8 +40,6 @@ pub struct ServiceHealthView {
     pub data: Option<TargetSet>,
     /// Why some instances cannot run, in a phrase.
     pub shortfall: Option<String>,
-    /// What to do about the shortfall.
-    pub remedy: Option<String>,
 }
 
 impl ServiceHealthView {
@@ -83,38 +79,6 @@ pub fn shortfall_why(shortfall: &Shortfall) -> String {
             format!("its data is on {target}, which {state}")
         }
         Shortfall::DataRemoved => "its data is on a target that was removed".to_owned(),
-    }
-}
-
-/// What a person can do about a shortfall.
-pub fn shortfall_remedy(shortfall: &Shortfall, of: &DeploymentId, service: &ServiceName) -> String {
-    let DeploymentId { pipeline, environment } = of;
-    let moving =
-        format!("`swell move {pipeline} {service} --env {environment} --to TARGET --copied`");
-    match shortfall {
-        Shortfall::NoTarget { .. } => {
-            "bring a target back with `swell fleet uncordon TARGET`, or give another its labels \
-             with `swell fleet label TARGET NAME=VALUE`"
-                .to_owned()
-        }
-        Shortfall::TooFewTargets { targets, per_target } => {
-            let most = targets * u64::from(*per_target);
-            format!(
-                "add targets, which share no `data`, or run \
-                 `swell scale {pipeline} {service}={most} --env {environment}`"
-            )
-        }
-        Shortfall::DataAway { target, absence: Absence::Drained } => {
-            format!("run `swell fleet uncordon {target}`, or copy the data and run {moving}")
-        }
-        Shortfall::DataAway { target, absence: Absence::NotSelected } => format!(
-            "run `swell fleet label {target} NAME=VALUE`, or copy the data and run {moving}"
-        ),
-        Shortfall::DataAway { target, absence: Absence::Lost } => format!(
-            "bring {target} back; if it is gone for good, run `swell fleet rm {target}`, restore \
-             the data on another target, and run {moving}"
-        ),
-        Shortfall::DataRemoved => format!("put the data on a target, and run {moving}"),
     }
 }
 

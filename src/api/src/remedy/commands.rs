@@ -1,6 +1,7 @@
 //! The sentences and command lines of the remedies that are commands.
 
 use swell_records::{
+    placement::MovedData,
     remedy::{Listing, Look, Manage, Remedy},
     restore::{Consent, MigrationChoice},
     task::Decision,
@@ -50,8 +51,12 @@ pub(super) fn words(remedy: &Remedy) -> Words {
         Remedy::MoveData { deployment, service, to, data } => {
             let DeploymentId { pipeline, environment } = deployment;
             let to = to.as_ref().map_or("TARGET", |to| to.as_str());
+            let purpose = match data {
+                MovedData::Copied => format!("once {to} has the current data of {service}, say so"),
+                MovedData::Empty => format!("if that data is lost, start {service} without it"),
+            };
             run(
-                &format!("give the data of {service} a new home"),
+                &purpose,
                 format!("move {pipeline} {service} -e {environment} --to {to} --{}", data.name()),
             )
         }
@@ -60,6 +65,16 @@ pub(super) fn words(remedy: &Remedy) -> Words {
         Remedy::Promote { rollout, force: false } => run("continue", format!("promote {rollout}")),
         Remedy::Promote { rollout, force: true } => {
             run("continue anyway", format!("promote {rollout} --force --why TEXT"))
+        }
+        Remedy::SkipBakes(rollout) => run(
+            "if the new release is the fix, give it all users",
+            format!("promote {rollout} --all --why TEXT"),
+        ),
+        Remedy::EndMaintenance(deployment) => {
+            run("let users in again", format!("maintenance off {}", at(deployment)))
+        }
+        Remedy::UndoFlag { deployment: DeploymentId { pipeline, environment }, flag } => {
+            run("undo the change", format!("flag undo {pipeline} {flag} -e {environment}"))
         }
         Remedy::Approve(rollout) => run("approve the rollout", format!("approve {rollout}")),
         Remedy::OverrideFreeze(rollout) => {

@@ -113,6 +113,12 @@ pub(super) fn outside(step: &Step) -> Words {
         Step::ReconnectData(service) => {
             say(format!("connect or join again the target that has the data of {service}"))
         }
+        Step::JoinAgain(target) => {
+            say(format!("join {target} again, or it gets no requests after the next deploy"))
+        }
+        Step::RepairTarget(target) => say(format!("remove the cause of the failure on {target}")),
+        Step::StartGateway => say("start one of the gateways that `swell gateway ls` lists"),
+        Step::FindSharedCause => say("look for a shared cause"),
         Step::StopAgent(target) => say(format!(
             "stop its agent first; its instances keep running, unless `swell fleet drain {target}` \
              stopped them"

@@ -31,6 +31,7 @@ use crate::{
     open::Open,
     processes::RolloutWarningView,
     reason,
+    remedy::RemedyView,
     traffic::domain::AddressesView,
     traffic::{
         ArmView, GateKind, RolloutTrafficView, SplitView, StepView, TrafficEvidenceView,
@@ -68,6 +69,12 @@ pub struct RolloutView {
     /// Whether the rollout waits for a person to resume, promote or abort it. Also true once it
     /// has `failed`, until the deployment is repaired.
     pub needs_person: bool,
+    /// What ends the wait, in a sentence. Not set in lists, or if the rollout only needs time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// The remedies that `hint` names, best first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<RemedyView>,
     /// Sentence that says what happens next automatically. Null if nothing does.
     pub next_step: Option<String>,
     /// The pause, if the rollout is paused.
@@ -371,6 +378,8 @@ impl RolloutView {
             ended: rollout.state.is_end(),
             wait_code: wait.as_ref().map(|wait| wait.code.to_owned()),
             needs_person,
+            hint: None,
+            remedies: Vec::new(),
             next_step: if needs_person { None } else { next_step(rollout) },
             waits_for: wait.map(|wait| wait.text),
             paused: rollout.paused.as_ref().map(|pause| PauseView {

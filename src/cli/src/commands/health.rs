@@ -109,19 +109,37 @@ pub fn failed_first_deploy(deployment: &DeploymentView) -> Option<(String, &str)
 }
 
 fn failed_first_deploy_lines(deployment: &DeploymentView) -> Option<String> {
-    failed_first_deploy(deployment)
-        .map(|(text, rollout)| format!("{text}\n  details: swell why {rollout}\n"))
+    let (text, rollout) = failed_first_deploy(deployment)?;
+    Some(format!("{text}\n{}  details: swell why {rollout}\n", hint_line(deployment)))
+}
+
+/// The line with the deployment's remedies. Empty if it needs none.
+fn hint_line(deployment: &DeploymentView) -> String {
+    deployment.health.hint.iter().map(|hint| format!("  hint: {hint}\n")).collect()
+}
+
+/// A paragraph about an open rollout that cannot go on. A broken deployment has its own.
+fn stuck_lines(deployment: &DeploymentView) -> String {
+    let DeploymentView { pipeline, environment, health, .. } = deployment;
+    let Some(rollout) = deployment.rollout.as_ref().or(deployment.next.as_ref()) else {
+        return String::new();
+    };
+    if is_broken(deployment) || health.remedies.is_empty() {
+        return String::new();
+    }
+    format!("\n{rollout} of {pipeline} in {environment} needs a person\n{}", hint_line(deployment))
+}
+
+/// A state that only a newer server knows may be a failure, so it counts too.
+fn is_broken(deployment: &DeploymentView) -> bool {
+    deployment.health.state.known().is_none_or(|state| state.is_broken())
 }
 
 /// A few lines about each deployment that is broken or whose first deploy failed, to print below a
 /// table.
 pub fn alerts(deployments: &[DeploymentView]) -> String {
     let mut out = String::new();
-    for deployment in deployments {
-        // A state that only a newer server knows may be a failure, so it gets an alert too.
-        if deployment.health.state.known().is_some_and(|state| !state.is_broken()) {
-            continue;
-        }
+    for deployment in deployments.iter().filter(|deployment| is_broken(deployment)) {
         out += &format!("\n{}\n", sentence(deployment));
         if let Some(failure) = &deployment.health.failure {
             out += &format!(
@@ -130,13 +148,14 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
                 human::one_line(&failure.failure.reason, 200)
             );
         }
-        out.extend(deployment.health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
+        out += &hint_line(deployment);
         out += &format!("  details: swell why {}\n", deployment.pipeline);
     }
 
     for lines in deployments.iter().filter_map(failed_first_deploy_lines) {
         out += &format!("\n{lines}");
     }
+    out.extend(deployments.iter().map(stuck_lines));
     out.extend(deployments.iter().map(watch_lines));
     out.extend(deployments.iter().map(maintenance_lines));
     out.extend(deployments.iter().map(kept_domains_lines));
@@ -207,7 +226,10 @@ pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
     }
     let DeploymentView { pipeline, environment, health, .. } = deployment;
     let mut out = sentence(deployment) + "\n";
-    out.extend(health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
+    if let Some(detached) = &deployment.detached {
+        out += &format!("  detached: {}\n", detached.summary);
+    }
+    out += &hint_line(deployment);
     out += watch_lines(deployment).trim_start();
     out += maintenance_lines(deployment).trim_start();
     out += hold_lines(deployment).trim_start();

@@ -238,6 +238,7 @@ fn with_rollout_details(mut out: String, rollout: &RolloutView, now: u64) -> Str
         ("note", rollout.not_judged.clone().unwrap_or_default()),
         ("paused", pause),
         (if is_blocked { "blocked" } else { "waiting for" }, waits_for),
+        ("hint", rollout.hint.clone().unwrap_or_default()),
     ]);
 
     for wave in &rollout.waves {

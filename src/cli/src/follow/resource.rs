@@ -146,7 +146,9 @@ impl FollowedResource {
                 format!("{reason}; approve with `swell approve {}`", rollout.id)
             }
             Self::Rollout(rollout) if rollout.state == RolloutState::Blocked => {
-                format!("{reason}; cancel with `swell abort {}`", rollout.id)
+                let hint = rollout.hint.as_ref().map(|hint| format!("{hint}; or "));
+                let hint = hint.unwrap_or_default();
+                format!("{reason}; {hint}cancel with `swell abort {}`", rollout.id)
             }
             Self::Rollout(rollout) => {
                 let problem = rollout.slowest.iter().find_map(|slow| {

@@ -159,7 +159,8 @@ fn all_pipelines(view: &View, waits: &Waits, now: Timestamp) -> Result<AllPipeli
                 if has_failed && !needs_repair(view, deployment, id)? {
                     continue;
                 }
-                conditions.push(ConditionView::rollout(kind, &rollout, shown.waits_for));
+                let remedies = swell_rules::remedy::for_deployment(view, deployment)?;
+                conditions.push(ConditionView::rollout(kind, &rollout, shown.waits_for, remedies));
             }
         }
     }

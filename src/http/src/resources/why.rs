@@ -7,7 +7,7 @@ use axum::{Json, extract::State};
 
 use super::{builds, events, rollouts};
 use crate::{app::App, input::At, problem::Problem, reads::waits::Waits};
-use swell_api::{cluster::why::WhyView, event::EventView, reason};
+use swell_api::{cluster::why::WhyView, event::EventView, reason, rollout::RolloutView};
 use swell_artifacts::segments::events::NewestEvents;
 use swell_raft::View;
 use swell_records::{
@@ -18,7 +18,7 @@ use swell_values::{
     ids::{BuildId, RolloutId},
     subject::Subject,
 };
-use swell_views::why::circumstance_hint;
+use swell_views::why::{circumstance_hint, health_since};
 
 /// Explains the state of a build (`b42`) or rollout (`r7`), even if it is archived.
 #[utoipa::path(
@@ -82,6 +82,7 @@ fn of_build(
             false => sentence(id, &predicate(state), because),
         },
         hint: failure.map(|failure| failure.hint.clone()),
+        remedies: Vec::new(),
         events: newest.events.into_iter().map(EventView::from).collect(),
         events_truncated: newest.is_truncated,
         build: Some(shown),
@@ -115,16 +116,18 @@ fn of_rollout(
         .or(shown.waits_for.as_ref())
         .or(shown.why.as_ref());
 
-    let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
-    let hint = if is_stuck {
-        Some(reason::not_restored_hint(rollout))
-    } else {
-        circumstance_hint(view, rollout)?.or_else(|| reason::verdict_hint(rollout))
-    };
     let watch =
         shown.watch.as_ref().filter(|watch| watch.is_notable() && !rollout.has_failed_a_gate());
-    let hint = watch.and_then(|watch| watch.hint.clone()).or(hint);
-    let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);
+    let (steps, remedies) = match health_since(view, rollout)? {
+        Some(health) => (health.hint, health.remedies),
+        None if shown.ended => (shown.health.as_ref().and_then(|it| it.hint.clone()), Vec::new()),
+        None => (shown.hint.clone(), shown.remedies.clone()),
+    };
+    let details = match watch.and_then(|watch| watch.hint.clone()) {
+        Some(hint) if remedies.is_empty() => Some(hint),
+        _ => details_hint(view, rollout, &shown, !remedies.is_empty())?,
+    };
+    let hint = steps.into_iter().chain(details).reduce(|steps, more| format!("{steps}; {more}"));
     let now =
         shown.health.as_ref().map(|health| format!("; now {}: {}", health.state, health.summary));
 
@@ -137,11 +140,29 @@ fn of_rollout(
         id: id.to_string(),
         summary: summary + &now.unwrap_or_default(),
         hint,
+        remedies,
         events: newest.events.into_iter().map(EventView::from).collect(),
         events_truncated: newest.is_truncated,
         build: None,
         rollout: Some(shown),
     })
+}
+
+/// What the evidence of a rollout suggests. It follows the remedies, and must not compete with them.
+fn details_hint(
+    view: &View,
+    rollout: &Rollout,
+    shown: &RolloutView,
+    has_remedies: bool,
+) -> Result<Option<String>, Problem> {
+    if matches!(rollout.end_reason, Some(EndReason::NotRestored { .. })) {
+        return Ok(reason::not_restored_hint(rollout));
+    }
+    if !has_remedies && let Some(hint) = circumstance_hint(view, rollout)? {
+        return Ok(Some(hint));
+    }
+    let of_agent = || shown.failures.first().map(|failed| failed.failure.hint.clone());
+    Ok(reason::verdict_hint(rollout).or_else(of_agent))
 }
 
 /// The phrase that describes a build's state, to follow its id in a sentence.

@@ -6,8 +6,7 @@ use swell_records::{
     failing_requests::{FailingRequests, RequestFault},
     fleet::EnvironmentAction,
     rollout::{
-        Deployment, PastRollout, Purpose, RolloutHead, RolloutState, Unsplit, default_goal,
-        irreversible_since,
+        Deployment, PastRollout, Purpose, RolloutHead, RolloutState, Unsplit, irreversible_since,
         watch::{ReturnCause, WatchOutcome},
     },
     tables::{ReadTables, Tables, TablesError, key},
@@ -18,7 +17,7 @@ use swell_values::{
 };
 use swell_wire::routing::traffic::{RECENT_WINDOW, RecentTotals};
 
-use crate::accessory::failed_accessory;
+use crate::{accessory::failed_accessory, rollout::way_back::way_back};
 
 /// Number of requests without an error from which a release counts as sound.
 const SOUND_REQUESTS_MIN: u64 = 3;
@@ -120,7 +119,8 @@ pub(crate) fn note_reboot<T: Tables>(
     tables.put(&deployment)
 }
 
-/// What would help a deployment whose instances or requests fail.
+/// The likely cause if a deployment's instances or requests fail, named after what would help.
+/// `remedy::for_deployment` turns it into remedies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Advice {
     /// Requests found no instance, which another release would not change.
@@ -148,6 +148,8 @@ pub enum Advice {
         irreversible: Option<ReleaseId>,
     },
     RollBack,
+    /// This release worked until a rollback left it.
+    UndoRollback(ReleaseId),
 }
 
 impl Advice {
@@ -162,7 +164,11 @@ impl Advice {
         // A guess at the release gives way to a known failure of what it runs on or needs.
         let is_guess = matches!(
             advice,
-            Self::AwaitRollout(_) | Self::FindSharedCause | Self::DeployFix { .. } | Self::RollBack
+            Self::AwaitRollout(_)
+                | Self::FindSharedCause
+                | Self::DeployFix { .. }
+                | Self::RollBack
+                | Self::UndoRollback(_)
         );
         if !is_guess {
             return Ok(advice);
@@ -206,10 +212,11 @@ impl Advice {
             return Ok(advice);
         }
 
-        let Some(goal) = default_goal(tables, deployment)? else {
+        let Some(goal) = way_back(tables, deployment)? else {
             return Ok(Self::DeployFix { irreversible: None });
         };
         Ok(match irreversible_since(tables, deployment, &goal)? {
+            None if deployment.left_working() == Some(&goal) => Self::UndoRollback(goal),
             None => Self::RollBack,
             irreversible => Self::DeployFix { irreversible },
         })

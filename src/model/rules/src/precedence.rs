@@ -258,6 +258,7 @@ mod tests {
                 rollout: RolloutId(7),
                 reason: RollbackReason::Requested { by: Principal::system("test"), why: None },
                 at: Default::default(),
+                was_working: false,
             });
         };
         assert_eq!(waiting(Deploy, quarantine), [Rotation, CatchUp]);

@@ -67,6 +67,10 @@ pub enum Check {
     Handover,
     /// A deploy waits for its accessories.
     AccessoriesFirst,
+    /// After a restore, a service may start on data that a person has put back.
+    RestoredDataFound,
+    /// A quarantine gives way when a person takes a failing deployment back.
+    WayBack,
     /// Health counts the instances of each service, and not only targets.
     ServicesCount,
     /// A jump of the wall clock is not adopted as the cluster's time.

@@ -206,6 +206,7 @@ fn report(world: &World, rollout: RolloutId, target: u32, progress: Progress) ->
     let release = Some(world.rollout(rollout).head.release);
     let failure = (progress == Progress::Failed).then(|| TargetFailure {
         service: None,
+        missing_data: None,
         reason: "it ended".into(),
         hint: "see its output".into(),
         exit: Some("exit 3".into()),

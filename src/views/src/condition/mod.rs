@@ -4,10 +4,11 @@ mod wording;
 
 use std::collections::BTreeMap;
 
-use swell_api::{build::BuildView, cluster::ConditionView, open::Open};
+use swell_api::{build::BuildView, cluster::ConditionView, open::Open, remedy};
 use swell_records::{
     build::Build,
     condition::{ConditionKind, RecordedCondition},
+    remedy::Look,
     tables::{ReadTables, TablesError},
 };
 use swell_rules::condition::find_in_state;
@@ -16,13 +17,13 @@ use swell_values::{subject::Subject, units::Timestamp};
 use crate::build::brief_build;
 
 pub use self::wording::describe;
-pub(crate) use self::wording::{NO_GATEWAY_REMEDY, advice};
 
 /// The notice for a failed build.
 pub fn build_condition(build: &Build) -> ConditionView {
-    let BuildView { id, pipeline, failure, ended_at, .. } = brief_build(build, None);
+    let BuildView { pipeline, failure, ended_at, .. } = brief_build(build, None);
     let branch = build.branch().unwrap_or(&build.git_ref);
 
+    let remedies = [Look::Why(Subject::Build(build.id)).into()];
     let subject = Subject::Build(build.id).to_string();
     ConditionView {
         id: format!("{subject}/notice"),
@@ -33,7 +34,8 @@ pub fn build_condition(build: &Build) -> ConditionView {
         pipeline: Some(pipeline),
         environment: None,
         detail: failure,
-        remedy: format!("run `swell why {id}`"),
+        remedy: remedy::hint(&remedies),
+        remedies: remedy::views(&remedies),
         since: ended_at,
     }
 }
@@ -51,11 +53,12 @@ pub fn failure_conditions<T: ReadTables>(
     let mut failures = Vec::new();
     for finding in find_in_state(tables, now)? {
         let since = recorded.remove(&finding.id).map(|record| record.since);
-        failures.push(ConditionView::new(describe(finding, now), since));
+        let remedies = finding.remedies.clone();
+        failures.push(ConditionView::new(describe(finding, now), &remedies, since));
     }
     for record in recorded.into_values() {
         if record.condition.kind.is_observed_by_leader() {
-            failures.push(ConditionView::new(record.condition, Some(record.since)));
+            failures.push(ConditionView::new(record.condition, &[], Some(record.since)));
         }
     }
     Ok(failures)

@@ -2,11 +2,8 @@
 
 use swell_api::{
     access::certificate::order_hint,
-    fleet::{
-        detachment::DetachmentView,
-        services::{shortfall_remedy, shortfall_why},
-    },
-    reason,
+    fleet::{detachment::DetachmentView, services::shortfall_why},
+    reason, remedy,
     traffic::{judgment, watch},
 };
 use swell_records::{
@@ -14,6 +11,7 @@ use swell_records::{
     condition::{Condition, ConditionKind},
     fleet::observation::InstanceWarning,
     placement::OldCopy,
+    remedy::Wait,
 };
 use swell_rules::{
     condition::{Cause, Finding},
@@ -27,13 +25,10 @@ use swell_values::{
 };
 
 use crate::{
+    advice,
     detachment::{detachment_view, stopped_jobs},
     members,
 };
-
-/// What to do about a deployment without a connected gateway.
-pub(crate) const NO_GATEWAY_REMEDY: &str =
-    "start one of the gateways that `swell gateway ls` lists";
 
 const UNREACHABLE_REMEDY: &str =
     "check the machines that `swell fleet ls --connected false` lists, and their agents";
@@ -122,42 +117,47 @@ fn reduced_isolation(targets: &str) -> Wording {
     .detail("a release's probe can read the secrets of other instances of its deployment")
 }
 
+/// The words for the remedies of `finding`, after the cause that `advice` names.
+fn steps(finding: &Finding, advice: Option<&Advice>) -> String {
+    let hint = advice::hint(advice, &finding.remedies);
+    hint.unwrap_or_else(|| remedy::hint(&[Wait::Nothing.into()]))
+}
+
 fn wording(finding: &Finding, now: Timestamp) -> Wording {
     match &finding.cause {
         Cause::Service { deployment, name, health } => service(finding, deployment, name, health),
         Cause::InstancesFailing { deployment, targets } => Wording::new(
             format!("{} fails on {}", named(deployment), reason::targets(targets)),
-            format!("run `swell why {}`", deployment.pipeline),
+            steps(finding, None),
         ),
         Cause::NoGateway { deployment } => Wording::new(
             format!("No gateway of {} is connected", named(deployment)),
-            NO_GATEWAY_REMEDY,
+            steps(finding, None),
         )
         .detail("users may not reach it at all"),
-        Cause::RequestsFailing { deployment, failing, advice: next } => {
+        Cause::RequestsFailing { deployment, failing, advice } => {
             let failed = judgment::failed_of(failing.errors, failing.requests);
-            Wording::new(format!("{} fails its users", named(deployment)), advice(next, deployment))
-                .detail(format!("{failed} failed in one minute"))
+            Wording::new(
+                format!("{} fails its users", named(deployment)),
+                steps(finding, Some(advice)),
+            )
+            .detail(format!("{failed} failed in one minute"))
         }
-        Cause::TrafficHeld { deployment, rollout, cause } => Wording::new(
+        Cause::TrafficHeld { deployment, cause } => Wording::new(
             format!("Half of the users of {} stay on the old release", named(deployment)),
-            watch::held_hint(deployment, &rollout.to_string()),
+            steps(finding, None),
         )
         .detail(watch::cause_of(cause.name())),
         Cause::FirstDeployFailed {
             deployment: DeploymentId { pipeline, environment },
             rollout,
-        } => Wording::new(
-            format!("{pipeline} does not run in {environment}"),
-            format!(
-                "run `swell why {}`; if it is not to run there, \
-                 `swell undeploy {pipeline} --env {environment}`",
-                rollout.rollout
-            ),
-        )
-        .detail(format!("its first deploy, of {}, did not succeed", rollout.release)),
+        } => {
+            Wording::new(format!("{pipeline} does not run in {environment}"), steps(finding, None))
+                .detail(format!("its first deploy, of {}, did not succeed", rollout.release))
+        }
         Cause::Detached(comparison) => {
-            let DetachmentView { summary, hint, .. } = detachment_view(comparison);
+            let DetachmentView { summary, hint, .. } =
+                detachment_view(comparison, advice::hint(None, &finding.remedies));
             let jobs = stopped_jobs(comparison).map(|jobs| format!(", so {jobs}"));
             let name = named(&comparison.deployment);
             Wording::new(format!("{name} is detached{}", jobs.unwrap_or_default()), hint)
@@ -273,11 +273,6 @@ fn service(
         ConditionKind::ServiceUnknown => "is on unreachable targets only",
         _ => "is short of instances",
     };
-    let remedy = match &health.shortfall {
-        Some(shortfall) => shortfall_remedy(shortfall, deployment, name),
-        None if finding.kind == ConditionKind::ServiceUnknown => UNREACHABLE_REMEDY.to_owned(),
-        None => format!("run `swell why {}`", deployment.pipeline),
-    };
 
     let mut detail = format!("{} of {} instances known to serve", health.serving, health.wanted);
     if let Some(shortfall) = &health.shortfall {
@@ -286,7 +281,8 @@ fn service(
     if finding.count > 1 {
         detail += &format!("; {} services lack instances", finding.count);
     }
-    Wording::new(format!("Service {name} of {} {state}", named(deployment)), remedy).detail(detail)
+    Wording::new(format!("Service {name} of {} {state}", named(deployment)), steps(finding, None))
+        .detail(detail)
 }
 
 fn actor(ActorFailure { subject, why, .. }: &ActorFailure) -> Wording {
@@ -302,57 +298,6 @@ fn actor(ActorFailure { subject, why, .. }: &ActorFailure) -> Wording {
         ),
     };
     wording.detail(why)
-}
-
-/// What to do about a deployment that fails its users.
-pub(crate) fn advice(advice: &Advice, deployment: &DeploymentId) -> String {
-    let DeploymentId { pipeline, environment } = deployment;
-    let logs = format!("`swell logs {pipeline} --env {environment}`");
-    match advice {
-        Advice::RestoreInstances => {
-            "the gateways had no instance to ask; this ends a minute after one serves".to_owned()
-        }
-        Advice::AbortRollout(id) => format!(
-            "{id} has stopped the old instances, and requests have found no new one; \
-             if `swell why {id}` shows none that serves, go back with `swell abort {id}`"
-        ),
-        Advice::Promote(id) => format!(
-            "the old release fails and the new one does not; \
-             run `swell promote {id} --all --why TEXT`"
-        ),
-        Advice::AwaitRollout(id) => format!(
-            "the errors come from the old release; if the new one is the fix, \
-             run `swell promote {id} --all --why TEXT`"
-        ),
-        Advice::AwaitWatch(id) => {
-            format!("some users are back on the old release; see `swell why {id}`")
-        }
-        Advice::UndoFlag(flag) => format!(
-            "flag {flag} changed just before; {}",
-            watch::undo_hint(deployment, flag.as_str())
-        ),
-        Advice::AwaitRollback(id) => format!("a rollback is running; see `swell status {id}`"),
-        Advice::AwaitReboot => format!(
-            "a target has rebooted, and the requests that went to it count as failed even if a \
-             retry saved them; if this lasts over two minutes, read {logs}"
-        ),
-        Advice::CheckAccessory(accessory) => format!(
-            "its accessory {accessory} is down, unreachable or has restarted; \
-             run `swell why {accessory}` and `swell logs {accessory} --env {environment}` \
-             before you change the release"
-        ),
-        Advice::FindSharedCause => format!("both releases fail; look for a shared cause in {logs}"),
-        Advice::DeployFix { irreversible: Some(release) } => {
-            format!("{release} is irreversible, so do not roll back; read {logs}, and deploy a fix")
-        }
-        Advice::DeployFix { irreversible: None } => format!(
-            "there is no release to go back to; read {logs}, and check what it depends on, \
-             such as a database, before you deploy a fix"
-        ),
-        Advice::RollBack => format!(
-            "if the release is at fault, run `swell rollback {pipeline} --env {environment}`"
-        ),
-    }
 }
 
 fn named(deployment: &DeploymentId) -> String {

@@ -7,6 +7,7 @@ mod tests;
 use swell_api::{
     fleet::failure::FailedTargetView,
     open::Open,
+    remedy,
     rollout::{Counts, RolloutView, SlowTargetView, WaveView, plan::TimingView, wait::RolloutWait},
     traffic::StepView,
 };
@@ -18,8 +19,10 @@ use swell_records::{
     },
     rejection::Rejection,
     release::{Release, release_key},
+    remedy::Remedy,
     rollout::{
-        Deployment, EndReason, FailedTarget, Rollout, RolloutHead, RolloutState, deployment_key,
+        BlockReason, Deployment, EndReason, FailedTarget, Rollout, RolloutHead, RolloutState,
+        WaitReason, deployment_key,
     },
     tables::{ReadTables, TablesError, key},
     task::{TaskHistory, TaskRun},
@@ -28,10 +31,12 @@ use swell_rules::{
     condition::notices::needs_repair,
     data_at_risk::lost_by_abort,
     policy::approvals_missing,
+    remedy::for_wait,
     rollout::plan::{Timing, least_duration, least_rollback_duration},
 };
 
 use crate::{
+    advice,
     health::health_after,
     targets::{name_of, target_set},
     watch::watch_view,
@@ -85,7 +90,10 @@ pub fn full_rollout<T: ReadTables>(
     rollout: &Rollout,
     wait: Option<RolloutWait>,
 ) -> Result<RolloutView, TablesError> {
+    let remedies = remedies_of_wait(tables, rollout, wait.as_ref())?;
     let mut view = RolloutView::brief(rollout, wait);
+    view.hint = advice::hint(None, &remedies);
+    view.remedies = remedy::views(&remedies);
     view.health = health_after(tables, rollout)?;
     if rollout.state == RolloutState::Deployed {
         view.addresses = Some(crate::domain::addresses_view(tables, &rollout.deployment_id())?);
@@ -154,6 +162,20 @@ pub fn full_rollout<T: ReadTables>(
         }
     });
     Ok(view)
+}
+
+fn remedies_of_wait<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    wait: Option<&RolloutWait>,
+) -> Result<Vec<Remedy>, TablesError> {
+    match wait {
+        Some(RolloutWait::Reason(reason)) => for_wait(tables, rollout, reason),
+        Some(RolloutWait::BehindPaused(earlier)) => {
+            for_wait(tables, rollout, &WaitReason::Blocked(BlockReason::Rollout(*earlier)))
+        }
+        Some(RolloutWait::ActorFailing(_)) | None => Ok(Vec::new()),
+    }
 }
 
 fn wave<T: ReadTables>(

@@ -127,7 +127,7 @@
       <WatchNotice of={deployment} />
       {#if deployment.flag_warning}<Notice text={deployment.flag_warning.summary} hint={deployment.flag_warning.hint} />{/if}
       {#if deployment.detached}
-        <Notice text="Detached since a restore: {deployment.detached.summary}" hint={deployment.detached.hint} />
+        <Notice text="Detached since a restore: {deployment.detached.summary}" hint={health.state === "healthy" || !health.hint ? deployment.detached.hint : null} />
       {/if}
       {#if deployment.maintenance}
         {const { by, at, message } = $derived(deployment.maintenance)}

@@ -562,6 +562,7 @@ mod tests {
                 message(1, sequence, "shop", Progress::Healthy, &outbox);
             reports[0].failure = Some(TargetFailure {
                 service: None,
+                missing_data: None,
                 reason: String::new(),
                 hint: String::new(),
                 exit: None,

@@ -149,6 +149,9 @@ impl InstanceWarning {
 pub struct TargetFailure {
     /// The service that failed. None for a failure of the release as a whole, such as fetching it.
     pub service: Option<ServiceName>,
+    /// The service that may not start, because its data directory is missing, empty or another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_data: Option<ServiceName>,
     /// The failure in a sentence, written by the agent.
     pub reason: String,
     /// Advice on how to fix the failure, written by the agent.

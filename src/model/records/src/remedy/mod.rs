@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swell_values::ids::{
-    DeploymentId, EnvironmentName, ReleaseId, RolloutId, ServiceName, TargetName, TaskId,
+    DeploymentId, EnvironmentName, FlagName, ReleaseId, RolloutId, ServiceName, TargetName, TaskId,
 };
 
 use crate::{placement::MovedData, restore::Consent, task::Decision};
@@ -77,6 +77,8 @@ pub enum Remedy {
         rollout: RolloutId,
         force: bool,
     },
+    /// Skips all bakes that a rollout has left.
+    SkipBakes(RolloutId),
     Approve(RolloutId),
     OverrideFreeze(RolloutId),
     ClearQuarantine {
@@ -85,6 +87,12 @@ pub enum Remedy {
     },
     Unfreeze(EnvironmentName),
     LiftHold(DeploymentId),
+    EndMaintenance(DeploymentId),
+    /// Undoes the last change of a flag.
+    UndoFlag {
+        deployment: DeploymentId,
+        flag: FlagName,
+    },
     Cordon(TargetName),
     Uncordon(TargetName),
     /// Lets a removed target join again.

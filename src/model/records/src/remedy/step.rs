@@ -44,6 +44,13 @@ pub enum Step {
     ReconnectTargets(EnvironmentName),
     /// Brings back the target that has the data of this service.
     ReconnectData(ServiceName),
+    /// Joins a machine again that a restored cluster does not know.
+    JoinAgain(TargetName),
+    /// Removes the cause of the failure that the target's agent reports.
+    RepairTarget(TargetName),
+    StartGateway,
+    /// Repairs what two releases both need, such as a database that Groundswell does not run.
+    FindSharedCause,
     StopAgent(TargetName),
     StopGateway,
     FreeDisk(TargetName),

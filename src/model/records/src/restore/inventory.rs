@@ -22,6 +22,10 @@ pub struct Inventory {
     pub deployments: BTreeMap<DeploymentId, HeldRelease>,
     /// The highest number of a rollout to which the agent's reports refer.
     pub last_rollout: u64,
+    /// Whether the agent has never opened a data directory, as on a new machine. It then cannot
+    /// have left an outdated copy behind. Agents of version 0.2.0 never say so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_had_data: bool,
 }
 
 /// One deployment on one target.

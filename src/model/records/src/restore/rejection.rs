@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    ids::{DeploymentId, EnvironmentName, ReleaseId, ServiceName},
+    ids::{DeploymentId, EnvironmentName, ReleaseId, ServiceName, TargetName},
     secret::SecretId,
 };
 
@@ -27,6 +27,9 @@ pub enum RestoreRejection {
         "service {service} could start without its data, which may be on a target that is outside the environment or has not reported since the restore"
     )]
     DataUnlocated { deployment: DeploymentId, service: ServiceName },
+    /// `target` is where the backup has the data, unless that target was removed.
+    #[error("no target runs service {service}, and its data may have moved since the backup")]
+    DataUnconfirmed { deployment: DeploymentId, service: ServiceName, target: Option<TargetName> },
     #[error("targets report the data of service {service} in another place than the backup does")]
     DataConflict { deployment: DeploymentId, service: ServiceName },
     #[error(
@@ -44,7 +47,7 @@ impl RestoreRejection {
             Self::Detached(_) | Self::Unreported(_) => "detached",
             Self::Older { .. } | Self::MaybeOlder(_) => "older_than_fleet",
             Self::Migration { .. } => "migration_undecided",
-            Self::DataUnlocated { .. } => "data_unlocated",
+            Self::DataUnlocated { .. } | Self::DataUnconfirmed { .. } => "data_unlocated",
             Self::DataConflict { .. } => "data_conflict",
             Self::StaleSecret { .. } => "secret_stale",
             Self::EarlierTask => "task_before_restore",

@@ -17,6 +17,9 @@ use crate::tables::{Key, ReadTables, Record, Table, TablesError};
 pub struct Restore {
     /// Targets whose inventories are recorded. No other target is sent a desired state.
     pub surveyed: RoaringBitmap,
+    /// The surveyed targets whose agents had never opened a data directory.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub never_had_data: RoaringBitmap,
     /// Gateways of the restored state that have not shown their routes yet.
     pub awaited_gateways: BTreeSet<GatewayId>,
     /// Detached deployments that a person has undeployed. A late target does not keep them.
@@ -96,4 +99,7 @@ pub struct Detachment {
     /// The secrets of which targets have a version that the restored state lacks, each with the
     /// time at which that version was set.
     pub lost_secrets: BTreeMap<SecretName, Timestamp>,
+    /// The services of which a person has said since the restore where their data is.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub confirmed_data: BTreeSet<ServiceName>,
 }

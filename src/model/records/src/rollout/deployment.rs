@@ -58,6 +58,10 @@ pub struct Quarantined {
     pub rollout: RolloutId,
     pub reason: RollbackReason,
     pub at: Timestamp,
+    /// Whether the release was stable and showed no failure when a person's rollback left it. The
+    /// next deploy that succeeds resets this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_working: bool,
 }
 
 /// Secrets whose current versions are rolled out once the deployment has no open rollout.
@@ -244,6 +248,12 @@ impl Deployment {
     /// Whether `release` may not be deployed here until a person clears it.
     pub fn is_quarantined(&self, release: &ReleaseId) -> bool {
         self.quarantined.iter().any(|quarantined| quarantined.release == *release)
+    }
+
+    /// The last release that a rollback left although it worked, unless a deploy has followed.
+    pub fn left_working(&self) -> Option<&ReleaseId> {
+        let left = self.quarantined.iter().rfind(|quarantined| quarantined.was_working)?;
+        Some(&left.release)
     }
 
     /// The quarantine of the stable release, if a rollback is leaving that release or has failed to
@@ -499,7 +509,8 @@ impl Record for Deployment {
             return self.as_recorded().uses();
         }
         let retained = self.retained.iter().filter_map(|(release, _)| release.as_ref());
-        let needed = self.rollback_candidates().into_iter().chain(retained).cloned().collect();
+        let ways_back = self.rollback_candidates().into_iter().chain(self.left_working());
+        let needed = ways_back.chain(retained).cloned().collect();
         let quarantined = self.quarantined.iter().map(|kept| &kept.release);
         let named =
             self.history.iter().map(|past| &past.release).chain(quarantined).cloned().collect();

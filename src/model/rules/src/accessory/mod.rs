@@ -21,4 +21,4 @@ mod tests;
 
 pub(crate) use self::failure::failed_accessory;
 pub use self::status::{AccessoryStatus, Changes, Standing, compare, statuses};
-pub(crate) use self::status::{defining_release, deployment_of, standing};
+pub(crate) use self::status::{awaits_owner, defining_release, deployment_of, standing};

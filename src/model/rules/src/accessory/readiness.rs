@@ -11,7 +11,7 @@ use swell_records::{
 };
 use swell_values::{
     check::{Check, is_enforced},
-    ids::ServiceName,
+    ids::{DeploymentId, ServiceName},
 };
 
 use super::{deployment_of, refusals};
@@ -29,7 +29,7 @@ pub(crate) enum Readiness {
 /// Reads the accessories that the release of `rollout` defines.
 ///
 /// # Errors
-/// When the deploy can never start, because an accessory that was started for it has failed.
+/// When the deploy can never start, because an accessory has failed, or nothing starts it.
 pub(crate) fn of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Readiness, RuleError> {
     if rollout.purpose == Purpose::Rollback {
         return Ok(Readiness::Ready);
@@ -48,6 +48,7 @@ pub(crate) fn of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Rea
             check_untried(&accessory, rollout)?;
             missing.push(name.clone());
         } else if awaited.is_none() && must_wait(tables, rollout, &release, &accessory)? {
+            check_starts(tables, &accessory)?;
             let rollout = accessory.open_rollouts().next();
             awaited = Some(BlockReason::Accessory { accessory: accessory.pipeline, rollout });
         }
@@ -60,6 +61,34 @@ pub(crate) fn of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Rea
         Some(reason) if is_enforced(Check::AccessoriesFirst) => Readiness::Waiting(reason),
         _ => Readiness::Ready,
     })
+}
+
+/// Refuses a person's deploy at once if it would wait for an accessory that nothing starts.
+pub(crate) fn check_request<T: ReadTables>(
+    tables: &T,
+    owner: &DeploymentId,
+    release: &Release,
+) -> Result<(), RuleError> {
+    for name in release.file.accessory.keys() {
+        check_starts(tables, &deployment_of(tables, owner, name)?)?;
+    }
+    Ok(())
+}
+
+fn check_starts<T: ReadTables>(tables: &T, accessory: &Deployment) -> Result<(), RuleError> {
+    if accessory.open_rollouts().next().is_none() && is_left_stopped(tables, accessory)? {
+        return Err(AccessoryRejection::Stopped(accessory.id()).into());
+    }
+    Ok(())
+}
+
+/// Whether all targets have reported since a restore, and none has an instance of `accessory`.
+fn is_left_stopped<T: ReadTables>(tables: &T, accessory: &Deployment) -> Result<bool, TablesError> {
+    if !accessory.is_detached() {
+        return Ok(false);
+    }
+    let health = DeploymentHealth::of(tables, accessory, &connected(tables)?)?;
+    Ok(health.total() == 0 && matches!(health.state(), HealthState::Stopped | HealthState::Down))
 }
 
 /// Each deploy tries to start an accessory only once.

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
+    fleet::connected,
+    health::HealthState,
     rejection::RuleError,
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, accessories_of, deployments_with_accessories},
@@ -12,7 +14,7 @@ use swell_records::{
 };
 use swell_values::ids::{DeploymentId, PipelineName, RolloutId, SecretName, ServiceName};
 
-use crate::{context::invalid, secret::lookup::Candidates};
+use crate::{context::invalid, health::DeploymentHealth, secret::lookup::Candidates};
 
 /// One accessory in one environment.
 #[derive(Debug, Clone)]
@@ -106,6 +108,21 @@ pub(crate) fn defining_release<T: ReadTables>(
         (None, None) => owner.history.first().map(|past| past.release.clone()),
     };
     id.map_or(Ok(None), |id| tables.get(&release_key(&id)))
+}
+
+/// Whether a detached accessory has to wait for the first deploy of its application, whose newest
+/// definition the restored cluster may lack. One that does not serve cannot wait, because that
+/// deploy waits for it.
+pub(crate) fn awaits_owner<T: ReadTables>(
+    tables: &T,
+    accessory: &Deployment,
+) -> Result<bool, TablesError> {
+    let id = accessory.id();
+    if !id.pipeline.is_accessory() || !Deployment::load(tables, &id.owner())?.is_detached() {
+        return Ok(false);
+    }
+    let state = DeploymentHealth::of(tables, accessory, &connected(tables)?)?.state();
+    Ok(!matches!(state, HealthState::Stopped | HealthState::Down | HealthState::Degraded))
 }
 
 /// Reads the deployment of the accessory `name`, which is new if the accessory never ran.

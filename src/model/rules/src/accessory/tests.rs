@@ -365,7 +365,7 @@ fn restored_cluster_starts_no_accessory_that_an_unknown_target_may_have() {
     world.ok(RestoreAction::Begin);
     world.ok(RestoreAction::ForgetReports);
     for target in 0..3 {
-        let inventory = Inventory { deployments: [].into(), last_rollout: 0 };
+        let inventory = Inventory { deployments: [].into(), ..Inventory::default() };
         world.ok(RestoreAction::SurveyTarget { target, inventory });
     }
     world.connect(1, &world.members());
@@ -461,8 +461,7 @@ fn accessory_of_a_detached_application_says_that_the_application_comes_first() {
     let old = home(&world.accessory("db"));
     restore_after_move(&mut world, old, None);
 
-    let comparison = Comparison::of(&world.tables, &world.accessory("db")).unwrap().unwrap();
-    assert!(comparison.awaits_owner);
+    assert!(super::awaits_owner(&world.tables, &world.accessory("db")).unwrap());
     assert_eq!(world.refused(apply()), "detached");
 }
 

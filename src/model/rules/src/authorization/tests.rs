@@ -385,7 +385,7 @@ fn lose_blog(world: &mut World) {
         services: [].into(),
     };
     let id = DeploymentId::new(&name("blog"), &name("production"));
-    let inventory = Inventory { deployments: [(id, held)].into(), last_rollout: 0 };
+    let inventory = Inventory { deployments: [(id, held)].into(), ..Inventory::default() };
     admin(world, RestoreAction::Begin);
     admin(world, RestoreAction::SurveyTarget { target: 0, inventory });
 }

@@ -7,11 +7,12 @@ use swell_records::{
     failing_requests::FailingRequests,
     fleet::observation::InstanceWarning,
     placement::OldCopy,
+    remedy::Remedy,
     rollout::{PastRollout, TargetSample, watch::HoldCause},
     server::ServerInfo,
 };
 use swell_values::{
-    ids::{DeploymentId, PipelineName, RepositoryName, RolloutId, ServerName, ServiceName},
+    ids::{DeploymentId, PipelineName, RepositoryName, ServerName, ServiceName},
     subject::Subject,
     units::{Millis, Timestamp},
 };
@@ -44,7 +45,6 @@ pub enum Cause {
     },
     TrafficHeld {
         deployment: DeploymentId,
-        rollout: RolloutId,
         cause: HoldCause,
     },
     FirstDeployFailed {
@@ -123,13 +123,24 @@ pub struct Finding {
     pub pipeline: Option<PipelineName>,
     pub count: u64,
     pub cause: Cause,
+    /// What a person should do, best first. Empty if the condition ends by itself, or if its
+    /// cause always has the same advice, which is then part of its words.
+    pub remedies: Vec<Remedy>,
 }
 
 impl Finding {
     /// The one condition of its kind that the cluster can have.
     pub(super) fn of_cluster(kind: ConditionKind, cause: Cause) -> Self {
         let id = kind.name().to_owned();
-        Self { id, kind, subject: Subject::Cluster, pipeline: None, count: 1, cause }
+        Self {
+            id,
+            kind,
+            subject: Subject::Cluster,
+            pipeline: None,
+            count: 1,
+            cause,
+            remedies: Vec::new(),
+        }
     }
 
     /// The one condition that `subject` can have.

@@ -14,6 +14,7 @@ use swell_records::{
         outdated::{MachineSample, OutdatedMachines},
     },
     health::TargetHealth,
+    remedy::Remedy,
     repository::Bundle,
     restore::Restore,
     rollout::{Deployment, TargetSample},
@@ -70,7 +71,8 @@ pub fn find_in_state<T: ReadTables>(
     }
 
     if Restore::suspends_access(tables)? {
-        found.push(Finding::of_cluster(ConditionKind::AccessSuspended, Cause::AccessSuspended));
+        let finding = Finding::of_cluster(ConditionKind::AccessSuspended, Cause::AccessSuspended);
+        found.push(Finding { remedies: vec![Remedy::ResumeAccess], ..finding });
     }
     if Cluster::load(tables)?.content_level == Level::High {
         found.push(Finding::of_cluster(ConditionKind::StoreFull, Cause::StoreFull));

@@ -14,6 +14,7 @@ use crate::{
     detachment::Comparison,
     failing_requests::Advice,
     health::{DeploymentHealth, ServiceHealth},
+    remedy,
 };
 
 /// The conditions of `deployment`.
@@ -22,12 +23,29 @@ pub(super) fn find<T: ReadTables>(
     deployment: &Deployment,
     health: &DeploymentHealth,
 ) -> Result<Vec<Finding>, TablesError> {
-    let id = deployment.id();
-    let mut found = Vec::from_iter(failed_first_deploy(deployment, health));
-    found.extend(held_traffic(deployment));
+    let mut found = find_stuck(tables, deployment, health)?;
+    if !found.is_empty() {
+        // They are symptoms of one state, so they all lead to its root cause.
+        let remedies = remedy::for_health(tables, deployment, health)?;
+        for finding in &mut found {
+            finding.remedies.clone_from(&remedies);
+        }
+    }
     for kind in [ConditionKind::DataAtRisk, ConditionKind::LayerFull] {
         found.extend(warned_instances(tables, deployment, health, kind)?);
     }
+    Ok(found)
+}
+
+/// The conditions which say that `deployment` is not healthy, or cannot move on.
+fn find_stuck<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Finding>, TablesError> {
+    let id = deployment.id();
+    let mut found = Vec::from_iter(failed_first_deploy(deployment, health));
+    found.extend(held_traffic(deployment));
     if let Some(comparison) = Comparison::of(tables, deployment)? {
         let cause = Cause::Detached(comparison);
         found.push(Finding::of_deployment(&id, "restore", ConditionKind::Detached, cause));
@@ -131,8 +149,7 @@ fn held_traffic(deployment: &Deployment) -> Option<Finding> {
         return None;
     }
     let id = deployment.id();
-    let rollout = deployment.open_watch()?.rollout;
-    let cause = Cause::TrafficHeld { deployment: id.clone(), rollout, cause };
+    let cause = Cause::TrafficHeld { deployment: id.clone(), cause };
     Some(Finding::of_deployment(&id, "traffic", ConditionKind::TrafficHeld, cause))
 }
 

@@ -31,8 +31,6 @@ pub struct Comparison {
     pub rollout: Option<RolloutId>,
     pub lacks_environment: bool,
     pub lacks_pipeline: bool,
-    /// Whether this is an accessory whose application, which defines it, is detached too.
-    pub awaits_owner: bool,
     pub stopped_jobs: StoppedJobs,
 }
 
@@ -93,8 +91,6 @@ impl Comparison {
             rollout: deployment.open_rollouts().next(),
             lacks_environment: environment.is_none(),
             lacks_pipeline: pipeline.is_none(),
-            awaits_owner: deployment.pipeline.is_accessory()
-                && Deployment::load(tables, &deployment.id().owner())?.is_detached(),
             stopped_jobs: StoppedJobs::of(tables, deployment, detachment)?,
         }))
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod attach;
 mod comparison;
+pub(crate) mod data;
 mod difference;
 pub(crate) mod rules;
 

@@ -22,7 +22,7 @@ use swell_values::ids::{
     DeploymentId, EnvironmentName, PipelineName, ReleaseId, TargetName, TaskId,
 };
 
-use super::{Difference, attach::detach, difference::differences};
+use super::{attach::detach, data::check_data_located};
 use crate::{
     access::{Permission, Resource, Rights},
     context::Context,
@@ -182,7 +182,7 @@ pub(crate) fn admit_deploy<T: Tables>(
     }
     check_conflicts(context.tables, &deployment)?;
     if !consent.allows_empty_data {
-        check_data_located(context.tables, &deployment, &detachment, &release)?;
+        check_data_located(context.tables, &deployment, &release)?;
     }
 
     check_secrets(context.tables, &deployment, &detachment, &release)?;
@@ -250,30 +250,6 @@ fn check_conflicts<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result
     let Some(conflict) = conflicts.into_iter().next() else { return Ok(()) };
     let service = conflict.service;
     Err(RestoreRejection::DataConflict { deployment: deployment.id(), service }.into())
-}
-
-/// Refuses a service with data unless every target has reported, and one of them runs the service.
-/// If none does, the data may be on a target of which neither the state nor a gateway knows.
-fn check_data_located<T: ReadTables>(
-    tables: &T,
-    deployment: &Deployment,
-    detachment: &Detachment,
-    release: &Release,
-) -> Result<(), RuleError> {
-    let is_target_missing = differences(tables, deployment)?.iter().any(|found| {
-        matches!(found, Difference::Silent(_) | Difference::Strangers(_) | Difference::Outside(_))
-    });
-
-    for (name, _) in release.file.service.iter().filter(|(_, service)| !service.data.is_empty()) {
-        let is_found = detachment.services.get(name).is_some_and(|held| held.has_data);
-        if is_target_missing || !is_found {
-            let deployment = deployment.id();
-            return Err(
-                RestoreRejection::DataUnlocated { deployment, service: name.clone() }.into()
-            );
-        }
-    }
-    Ok(())
 }
 
 /// Asks about a migration that may have run before the restore, and records the answer.

@@ -49,6 +49,9 @@ pub(super) fn apply<T: Tables>(
         let data = deployment.placement.data.entry(service.clone()).or_default();
         let binding = new_binding(data, from, request.data, context.index);
         data.rebind(from, to.index, binding);
+        if let Some(detachment) = &mut deployment.detached {
+            detachment.confirmed_data.insert(service.clone());
+        }
         context
             .event(subject.clone(), EventKind::EnvironmentDataMoved)
             .moved(former.as_ref().map_or("", |former| former.info.name.as_str()), &to.info.name)

@@ -155,6 +155,7 @@ fn restart_does_not_wait_forever_for_a_broken_straggler_while_the_others_are_hel
         rollout: RolloutId(1),
         reason: RollbackReason::Requested { by: Principal::system("test"), why: None },
         at: scene.world.now,
+        was_working: false,
     });
     scene.world.put(&deployment);
 

@@ -4,6 +4,7 @@ use swell_records::{
     accessory::ApplyAccessory,
     command::Action,
     domain::DomainAction,
+    flag::{FlagAction, FlagEdit},
     fleet::{EnvironmentAction, FleetAction},
     pipeline::{Pipeline, PipelineAction},
     placement::{DataMove, PlacementAction},
@@ -92,6 +93,13 @@ fn as_given(remedy: Remedy) -> Option<Action> {
         Remedy::Resume(rollout) => RolloutAction::Resume { rollout }.into(),
         Remedy::Promote { rollout, force } => {
             RolloutAction::Promote { rollout, force, why: if force { why } else { None } }.into()
+        }
+        Remedy::SkipBakes(rollout) => {
+            RolloutAction::SkipBakes { rollout, force: false, why }.into()
+        }
+        Remedy::EndMaintenance(deployment) => DomainAction::EndMaintenance { deployment }.into(),
+        Remedy::UndoFlag { deployment: DeploymentId { pipeline, environment }, flag } => {
+            FlagAction { environment, pipeline, name: flag, edit: FlagEdit::Undo, why: None }.into()
         }
         Remedy::Approve(rollout) => ProtectionAction::Approve { rollout, why: None }.into(),
         Remedy::OverrideFreeze(rollout) => {

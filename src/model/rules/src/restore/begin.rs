@@ -42,6 +42,7 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
     let gateways: Vec<RegisteredGateway> = context.tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
     let restore = Restore {
         surveyed: Default::default(),
+        never_had_data: Default::default(),
         undeployed: Default::default(),
         awaited_gateways: gateways
             .into_iter()

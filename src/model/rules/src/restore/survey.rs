@@ -41,6 +41,10 @@ pub(super) fn target<T: Tables>(
         return Ok(());
     }
 
+    if inventory.never_had_data {
+        restore.never_had_data.insert(target);
+    }
+
     skip(&mut context.cluster.next_rollout, inventory.last_rollout);
     for (id, held) in &inventory.deployments {
         if id.pipeline.is_accessory() {

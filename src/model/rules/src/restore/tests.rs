@@ -87,7 +87,7 @@ fn survey(world: &mut World, target: u32, id: &DeploymentId, release: &str, file
         });
     }
 
-    let inventory = Inventory { deployments: [(id.clone(), held)].into(), last_rollout: 0 };
+    let inventory = Inventory { deployments: [(id.clone(), held)].into(), ..Inventory::default() };
     world.ok(RestoreAction::SurveyTarget { target, inventory });
     let report = Report {
         pipeline: id.pipeline.clone(),
@@ -409,7 +409,7 @@ fn secret_that_changed_after_the_backup_must_be_set_again() {
             secrets: [(name("db"), set_at)].into(),
             services: [].into(),
         };
-        let inventory = Inventory { deployments: [(shop(), held)].into(), last_rollout: 0 };
+        let inventory = Inventory { deployments: [(shop(), held)].into(), ..Inventory::default() };
         world.ok(RestoreAction::SurveyTarget { target: 0, inventory });
         survey_both(&mut world, "shop@1", &file);
         world

@@ -12,6 +12,7 @@ pub mod placement;
 pub mod plan;
 pub mod planning;
 pub mod processes;
+mod quarantine;
 mod regions;
 pub(crate) mod restart_steps;
 mod shared_failure;
@@ -23,3 +24,4 @@ pub use self::{
     apply::reconfigure::reconfigurable,
     stage_clock::{Stage, StageClock},
 };
+pub mod way_back;

@@ -29,6 +29,7 @@ use swell_values::{
 
 use super::bakes::{self, Circumstances};
 use super::plan::{PlanInput, PlanTarget, Timing, delivery_time, plan};
+use super::quarantine;
 use crate::{
     copies,
     placement::{
@@ -142,7 +143,7 @@ impl Plannable {
         let release = kept.ok_or_else(|| Rejection::NotFound(Subject::Release(release.clone())))?;
         let deployment: Option<Deployment> =
             tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
-        check_release(tables, &environment, &release, deployment.as_ref(), purpose)?;
+        check_requested_release(tables, &environment, &release, deployment.as_ref(), purpose)?;
         let members = members(tables, &environment.name)?;
         let targets = &members - cordoned_of(tables, &members)?;
         port_leases::refuse(
@@ -222,6 +223,26 @@ pub fn planned_for_traffic<T: ReadTables>(
     };
     let basis = basis_of(&environment, deployment.as_ref());
     Ok(PlannedRollout { plan, settings, stable, blocked, connected, basis })
+}
+
+/// Like [`check_release`], for a person's request. Returns the release whose quarantine gives way.
+pub(crate) fn check_requested_release<T: ReadTables>(
+    tables: &T,
+    environment: &Environment,
+    release: &Release,
+    deployment: Option<&Deployment>,
+    purpose: Purpose,
+) -> Result<Option<ReleaseId>, RuleError> {
+    if let Some(deployment) = deployment
+        && let Some(cleared) = quarantine::giving_way_to(tables, deployment, release)?
+    {
+        let mut without = deployment.clone();
+        without.quarantined.retain(|quarantined| quarantined.release != cleared);
+        check_release(tables, environment, release, Some(&without), purpose)?;
+        return Ok(Some(cleared));
+    }
+    check_release(tables, environment, release, deployment, purpose)?;
+    Ok(None)
 }
 
 /// Rejects a release that cannot be deployed to the environment, regardless of its targets. Such a

@@ -255,6 +255,7 @@ impl Workload {
         let failed = matches!(self.progress, Progress::Failed | Progress::Unhealthy);
         let failure = failed.then(|| TargetFailure {
             service: None,
+            missing_data: None,
             reason: "exit 3".into(),
             hint: String::new(),
             exit: None,

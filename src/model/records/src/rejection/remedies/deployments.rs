@@ -33,6 +33,15 @@ pub(super) fn restore(rejection: &RestoreRejection) -> Vec<Remedy> {
         DataUnlocated { service, .. } => {
             remedies![Step::ReconnectData(service.clone()), Repeat::AllowEmptyData]
         }
+        DataUnconfirmed { deployment, service, target } => {
+            let moving = |data| Remedy::MoveData {
+                deployment: deployment.clone(),
+                service: service.clone(),
+                to: target.clone(),
+                data,
+            };
+            remedies![moving(MovedData::Copied), moving(MovedData::Empty)]
+        }
         DataConflict { deployment, service } => remedies![Remedy::MoveData {
             deployment: deployment.clone(),
             service: service.clone(),
@@ -115,6 +124,7 @@ pub(super) fn accessory(rejection: &AccessoryRejection) -> Vec<Remedy> {
         NotStarted { rollout, deploy: None, .. } => {
             remedies![Look::Why(Subject::Rollout(*rollout))]
         }
+        Stopped(accessory) => remedies![Remedy::start(accessory, Consent::default())],
         // A deploy meets this too, and has no option that helps.
         StartsEmpty { accessory, release, .. } => remedies![Remedy::ApplyAccessory {
             accessory: accessory.clone(),

@@ -109,7 +109,7 @@ fn merge_does_not_deploy_a_commit_that_was_rolled_back_from_another_branch() {
     let by = Principal::new(Role::Developer, "ada");
     let reason = RollbackReason::Requested { by, why: None };
     let at = world.now;
-    let quarantined = vec![Quarantined { release: bad, rollout, reason, at }];
+    let quarantined = vec![Quarantined { release: bad, rollout, reason, at, was_working: false }];
     world.put(&Deployment { quarantined, ..world.deployment() });
     world.release(2, &file);
     assert_eq!(world.rollouts().len(), 2, "{:#?}", world.story());

@@ -547,6 +547,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
     let text = || "x".repeat(100_000);
     let failure = TargetFailure {
         service: None,
+        missing_data: None,
         reason: text(),
         hint: text(),
         exit: Some(text()),

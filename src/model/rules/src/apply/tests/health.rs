@@ -39,6 +39,7 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
 
     let failure = Some(TargetFailure {
         service: Some(name("web")),
+        missing_data: None,
         reason: "it ended".into(),
         hint: String::new(),
         exit: Some("exit 7".into()),

@@ -28,6 +28,7 @@ fn changed(count: u32) -> (World, RolloutId, ReleaseId) {
 fn fail(world: &mut World, target: u32, reason: &str) {
     let failure = TargetFailure {
         service: None,
+        missing_data: None,
         reason: reason.into(),
         hint: String::new(),
         exit: None,

@@ -113,7 +113,8 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
         let release = release.clone();
         let rollout = id;
         let reason = RollbackReason::Requested { by: Principal::system("test"), why: None };
-        let quarantined = Quarantined { release, rollout, reason, at: Timestamp(0) };
+        let quarantined =
+            Quarantined { release, rollout, reason, at: Timestamp(0), was_working: false };
         deployment.quarantined.push(quarantined);
     }
 
@@ -210,6 +211,7 @@ fn release_whose_artifact_was_deleted_is_no_rollback_candidate_again() {
     (6..=8).for_each(|number| drop(world.release(number, &file)));
     world.ok(delete(vec![digest(&world, &releases[0])]));
 
+    world.report(0, Some(&releases[4]), Progress::Failed, false);
     let id = world.start(&releases[3], Purpose::Rollback).unwrap();
     world.complete(id);
     let candidates = [&releases[3], &releases[2], &releases[1]];
@@ -466,6 +468,7 @@ fn content_is_garbage_once_no_record_names_it() {
     let mut seen: Observation = world.tables.scan(&Scan::all(), 1).unwrap().remove(0);
     seen.report.failure = Some(TargetFailure {
         service: None,
+        missing_data: None,
         reason: "it ended".into(),
         hint: "see its output".into(),
         exit: None,

@@ -386,6 +386,7 @@ fn failed_rollback_stays_and_aborted_rollback_goes_back() {
     let first = world.deployed(1, &file);
     let second = world.deployed(2, &file);
     let mut other = world.clone();
+    world.report(0, Some(&second), Progress::Failed, false);
     let back = world.start(&first, Purpose::Rollback).unwrap();
     world.change_wave(back);
     world.judge(back, Verdict::Fail).unwrap();
@@ -588,6 +589,7 @@ fn quarantine_forgets_releases_without_artifacts() {
             rollout: RolloutId(1),
             reason: reason(),
             at: Timestamp(0),
+            was_working: false,
         });
     }
 

@@ -93,6 +93,7 @@ fn timeouts_pause_a_release_only_while_the_old_one_is_idle() {
             report.progress = Progress::Unhealthy;
             report.failure = Some(TargetFailure {
                 service: Some(name("web")),
+                missing_data: None,
                 reason: String::new(),
                 hint: String::new(),
                 exit: None,

@@ -62,6 +62,7 @@ fn fail_probe(deploy: &mut SecondDeploy, target: u32, probe: &str) {
     report.instances[1].state = InstanceState::Unhealthy;
     report.failure = Some(TargetFailure {
         service: Some(name("web")),
+        missing_data: None,
         reason: "unhealthy".to_owned(),
         hint: String::new(),
         exit: None,

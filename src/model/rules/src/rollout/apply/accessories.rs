@@ -93,7 +93,7 @@ pub(super) fn apply<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let name = &wanted.accessory;
     let accessory = accessory::deployment_of(context.tables, &wanted.deployment, name)?;
-    let source = source(context, wanted)?;
+    let source = source(context, wanted, &accessory)?;
     let release = derive(context, &source, &accessory, name)?;
 
     check_idle(context, &accessory)?;
@@ -137,11 +137,15 @@ fn check_idle<T: Tables>(
 fn source<T: Tables>(
     context: &Context<'_, T>,
     wanted: &ApplyAccessory,
+    accessory: &Deployment,
 ) -> Result<Release, RuleError> {
     let owner = context.deployment(&wanted.deployment.environment, &wanted.deployment.pipeline)?;
     let source = match &wanted.release {
         Some(id) if id.pipeline == owner.pipeline => Some(context.release(id)?),
         Some(_) => None,
+        None if owner.is_detached() && !accessory::awaits_owner(context.tables, accessory)? => {
+            accessory::defining_release(context.tables, &owner.as_recorded())?
+        }
         None => accessory::defining_release(context.tables, &owner)?,
     };
     let Some(source) = source else {

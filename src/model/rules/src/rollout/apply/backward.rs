@@ -161,10 +161,11 @@ fn turn_back<T: Tables>(
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     traffic::withdraw(context, &mut deployment, rollout);
     // A release that was deployed here before is not to blame. That applies to the release of a
-    // rollback, and to the stable release when it is deployed again. An accessory needs no
-    // quarantine, because nothing changes a running one automatically.
+    // rollback, and to the stable release when it is deployed again, also after a restore. An
+    // accessory needs no quarantine, because nothing changes a running one automatically.
+    let restored = deployment.detached.as_ref().and_then(|detachment| detachment.stable.as_ref());
     if rollout.purpose == Purpose::Deploy
-        && rollout.stable.as_ref() != Some(&rollout.release)
+        && rollout.stable.as_ref().or(restored) != Some(&rollout.release)
         && rollout.has_tried_release()
         && !rollout.pipeline.is_accessory()
         && !is_excused

@@ -4,6 +4,7 @@
 use swell_records::{
     build::{Build, Cause},
     event::{DataKey, EventKind},
+    fleet::Environment,
     gate::Gate,
     protection::Statement,
     rejection::{InvalidValue, Rejection, RuleError},
@@ -26,14 +27,14 @@ use swell_values::{
 use super::{
     event_reason::EventReason,
     hold,
-    steps::{end, named_event, save},
+    steps::{clear_quarantine, end, named_event, save},
     traffic,
 };
 use crate::{
     context::Context,
     copies, data_at_risk, detachment,
     policy::check_request,
-    rollout::planning::{blocked, check_release, settings},
+    rollout::planning::{blocked, check_release, check_requested_release, settings},
     secret::{pins, versions::Pins},
     trust,
 };
@@ -70,7 +71,7 @@ pub(crate) fn create<T: Tables>(
     let environment = context.environment(request.environment)?;
     let release = context.release(request.release)?;
     let mut deployment = context.deployment(request.environment, &release.id.pipeline)?;
-    check_release(context.tables, &environment, &release, Some(&deployment), request.purpose)?;
+    let cleared = check_admitted(context.tables, &environment, &release, &deployment, &request)?;
     if request.is_forced && request.reason.why().is_none() {
         return Err(InvalidValue::ForceWithoutReason.into());
     }
@@ -164,7 +165,26 @@ pub(crate) fn create<T: Tables>(
     announce(context, &rollout, request.is_forced);
     pins::pin(context, &release, &rollout, &deployment, request.kept_secrets)?;
     take_place(context, &rollout, &mut deployment)?;
+    if let Some(cleared) = cleared {
+        clear_quarantine(context, &mut deployment, &cleared);
+    }
     enqueue(context, rollout, deployment)
+}
+
+/// Checks the release, and returns the one whose quarantine gives way. It does so only to a person.
+fn check_admitted<T: Tables>(
+    tables: &T,
+    environment: &Environment,
+    release: &Release,
+    deployment: &Deployment,
+    request: &Request<'_>,
+) -> Result<Option<ReleaseId>, RuleError> {
+    let purpose = request.purpose;
+    if matches!(request.reason, StartReason::Requested(_)) {
+        return check_requested_release(tables, environment, release, Some(deployment), purpose);
+    }
+    check_release(tables, environment, release, Some(deployment), purpose)?;
+    Ok(None)
 }
 
 /// Reports a new rollout, in the result of the command and as an event.
@@ -320,6 +340,7 @@ pub(crate) fn quarantine<T: Tables>(
         rollout,
         reason,
         at: context.at,
+        was_working: false,
     });
 
     copies::mark_duplicates(context.tables, deployment, release)?;

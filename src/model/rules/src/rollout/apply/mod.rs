@@ -28,10 +28,10 @@ use swell_records::{
     },
     tables::Tables,
 };
-use swell_values::subject::Subject;
+use swell_values::{ids::DeploymentId, subject::Subject};
 
 use self::steps::{illegal, open_head, pause, save_head};
-use crate::{context::Context, detachment};
+use crate::{accessory::readiness, context::Context, detachment};
 
 pub(crate) use self::{
     backward::request_hold,
@@ -57,6 +57,10 @@ pub(crate) fn apply<T: Tables>(
                     release,
                     options.consent.unwrap_or_default(),
                 )?;
+                if !options.skips_bakes {
+                    let owner = DeploymentId::new(&release.pipeline, environment);
+                    readiness::check_request(context.tables, &owner, &context.release(release)?)?;
+                }
             }
 
             let reason = StartReason::Requested(given(why.as_ref()));

@@ -11,8 +11,8 @@ use swell_records::{
     rejection::{RefusedStep, Rejection, RuleError},
     release::Release,
     rollout::{
-        BlockReason, Deployment, EndReason, PreviousAssignments, Purpose, RollbackReason, Rollout,
-        RolloutState, StartReason,
+        BlockReason, Deployment, EndReason, PreviousAssignments, Purpose, Quarantined,
+        RollbackReason, Rollout, RolloutState, StartReason,
         plan::{Plan, PlanBasis},
     },
     tables::Tables,
@@ -43,6 +43,7 @@ use crate::{
         planning::{
             blocked, check_release, is_plan_current, plan_digest, plan_shape, planned_settings,
         },
+        quarantine::is_stable_working,
     },
     task, trust,
 };
@@ -306,10 +307,19 @@ fn preempt<T: Tables>(
     }
 
     let stable = deployment.stable.clone().filter(|stable| *stable != rollback.release);
-    gone_back_from.extend(stable.map(|stable| (stable, rollback.id)));
+    let was_working = is_stable_working(context.tables, deployment)?;
+    gone_back_from.extend(stable.clone().map(|stable| (stable, rollback.id)));
     for (release, rollout) in gone_back_from {
         let reason = RollbackReason::Requested { by: rollback.by.clone(), why: why.clone() };
         quarantine(context, deployment, &release, rollout, reason)?;
+    }
+
+    // If this rollback turns out to be the mistake, the release that it leaves is the way back.
+    let is_left = |quarantined: &&mut Quarantined| {
+        quarantined.rollout == rollback.id && Some(&quarantined.release) == stable.as_ref()
+    };
+    if let Some(left) = deployment.quarantined.iter_mut().find(is_left) {
+        left.was_working = was_working;
     }
     Ok(())
 }

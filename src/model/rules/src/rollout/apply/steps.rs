@@ -249,6 +249,11 @@ fn make_stable<T: Tables>(
     settle_left_out(context, deployment, rollout, &members)?;
     free_ports(context, deployment, rollout, &members)?;
     deployment.stable = Some(rollout.release.clone());
+    if rollout.purpose == Purpose::Deploy {
+        for quarantined in &mut deployment.quarantined {
+            quarantined.was_working = false;
+        }
+    }
     copies::mark_duplicates(context.tables, deployment, &rollout.release)?;
     detachment::attach::rollout_deployed(context, deployment)?;
     // The failures were those of the replaced release. If this one fails too, the leader
