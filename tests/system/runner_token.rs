@@ -169,7 +169,7 @@ impl Intruder {
         );
         assert_eq!(self.upload("log", b"forged"), code);
         let layer = format!("layers/{0}/{0}/0", Digest::default());
-        assert_eq!([self.post("images/os", Vec::new()), self.post(&layer, Vec::new())], [code; 2]);
+        assert_eq!(self.post(&layer, Vec::new()), code);
         assert_eq!(self.post("caches/get", rmp_serde::to_vec(&Digest::default()).unwrap()), code);
     }
 }

@@ -442,14 +442,6 @@ pub fn undocumented() -> Vec<Undocumented> {
         },
         Undocumented {
             methods: POST,
-            path: "/v1/attempts/{build}/{attempt}/images/{name}",
-            needs: Needs::OneOf(&[Role::Runner]),
-            streams: false,
-            class: RequestClass::Change,
-            routes: routing::post(images::of_attempt),
-        },
-        Undocumented {
-            methods: POST,
             path: "/v1/attempts/{build}/{attempt}/layers/{image}/{digest}/{offset}",
             needs: Needs::OneOf(&[Role::Runner]),
             streams: true,

@@ -205,16 +205,6 @@ pub async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Returns an image to a runner of version 0.1.0, or null if it does not exist or is only for other
-/// teams.
-pub async fn of_attempt(
-    State(app): State<App>,
-    caller: Caller,
-    At((build, number, name)): At<(BuildId, u32, ImageName)>,
-) -> Result<Json<Option<Image>>, Problem> {
-    find_for(&app, caller, (build, number), name.to_string()).await.map(Json)
-}
-
 /// Sends a layer of an image to a runner, starting at a byte offset.
 pub async fn layer(
     State(app): State<App>,

@@ -65,8 +65,8 @@ pub(super) enum Whereabouts {
     /// Its target is unknown, or has not reported.
     Unreported,
     Warm,
-    /// Its target is not a member of the environment, or only agents of version 0.1.0 run its
-    /// service, so that no inventory names it. An instance that does not serve counts as
+    /// Its target is not a member of the environment, or no inventory names its
+    /// service. An instance that does not serve counts as
     /// draining, so that the gateway remembers it until it serves again.
     Outside(InstanceState),
     /// The ordinary route has the instance, if it should get requests.

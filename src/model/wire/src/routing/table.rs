@@ -120,8 +120,8 @@ impl RoutesHash {
 pub struct ServiceHash(u128);
 
 impl ServiceHash {
-    /// The part of a table's hash that covers `sites`. Empty sites add nothing, so a table of
-    /// version 0.1.0 keeps its hash.
+    /// The part of a table's hash that covers `sites`. Empty sites add nothing, as gateways of
+    /// version 0.2.0 expect.
     pub fn of_sites(sites: &Sites) -> Self {
         if sites.is_empty() {
             return Self(0);
@@ -152,7 +152,7 @@ impl ServiceRoute {
     pub fn hash(&self, key: &ServiceKey) -> ServiceHash {
         // Plain fields always serialize.
         let mut bytes = rmp_serde::to_vec(&(key, &self.releases, &self.split)).unwrap_or_default();
-        // Default settings add nothing, so that gateways of 0.1.0 compute the same hash.
+        // Default settings add nothing, so that gateways of 0.2.0 compute the same hash.
         if !self.proxy.is_default() {
             bytes.extend(rmp_serde::to_vec(&self.proxy).unwrap_or_default());
         }
