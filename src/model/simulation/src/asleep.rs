@@ -49,10 +49,7 @@ impl Asleep {
             ));
         }
 
-        // A rollout that is being planned does not sleep, because planning waits for no change.
-        if decision.action.is_none()
-            && decision.waits_for != Some(WaitReason::Blocked(BlockReason::Planning))
-        {
+        if decision.action.is_none() && !is_polled(decision) {
             let inputs = RolloutInputs::from_tables(tables, rollout).unwrap();
             let until = next_due(tables, rollout, seen, decision).unwrap();
             self.rollouts.insert(rollout.id, Sleep { inputs, until, decision: decision.clone() });
@@ -76,6 +73,16 @@ impl Asleep {
     pub fn clear(&mut self) {
         self.rollouts.clear();
     }
+}
+
+/// Whether the actor decides again after a moment, because it waits for something that no change
+/// of its own inputs announces.
+fn is_polled(decision: &Next) -> bool {
+    use BlockReason::{Accessory, Planning, Promotion};
+    matches!(
+        decision.waits_for,
+        Some(WaitReason::Blocked(Planning | Accessory { .. } | Promotion(_)))
+    )
 }
 
 fn is_about_presence(change: &Change) -> bool {

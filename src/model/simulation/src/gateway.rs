@@ -25,6 +25,8 @@ pub struct Gateway {
     pub is_forgotten: bool,
     /// An update from the previous session that is delivered a second time.
     pub stale_update: Option<RouteUpdate>,
+    /// Whether the gateway has yet to show its routes to a restored cluster.
+    pub needs_survey: bool,
 }
 
 impl Gateway {

@@ -44,23 +44,21 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used)]
 
-mod accessories;
 mod agent;
 mod asleep;
+mod commands;
 mod coverage;
-mod data_loss;
+mod features;
 mod gateway;
 mod history;
 mod identities;
-mod images;
 mod invariants;
-mod placement;
+mod ledger;
 mod plant;
 mod random;
 mod server;
 mod snapshot;
 mod state;
-mod tasks;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -114,6 +112,7 @@ struct Seen {
     arrows: BTreeSet<Arrow>,
     happened: BTreeMap<&'static str, usize>,
     rejected: BTreeMap<&'static str, usize>,
+    kinds: BTreeSet<String>,
     histories: u64,
     applied: usize,
     failures: BTreeMap<u64, String>,
@@ -122,6 +121,7 @@ struct Seen {
 impl Seen {
     fn add(&mut self, mut history: History) {
         self.arrows.append(&mut history.checks.transitions);
+        self.kinds.append(&mut history.kinds);
         self.histories += 1;
         self.applied += history.applied;
         for (what, count) in history.happened {
@@ -161,7 +161,7 @@ fn run(first: u64, count: u64) -> Seen {
                     let outcome = outcome(&mut history, commands(seed));
                     let mut seen = seen.lock().unwrap();
                     if let Err(why) = outcome {
-                        println!("seed {seed} failed: {why:.300}");
+                        println!("seed {seed} failed: {why:.300} {:?}", history.features);
                         seen.failures.insert(seed, why);
                     }
 
@@ -232,6 +232,10 @@ fn invariants_hold_in_every_history_and_everything_ends() {
     println!("happened: {happened:?}");
     println!("not seen: {missed:?}");
 
+    println!("never applied: {:?}", commands::never_applied(&seen.kinds));
+    let excused = commands::needlessly_excused(&seen.kinds);
+    assert!(excused.is_empty(), "take these off the list of commands not simulated: {excused:?}");
+
     let unknown: Vec<_> = happened.keys().filter(|what| !HAPPENINGS.contains(what)).collect();
     assert!(unknown.is_empty(), "not in the list of what can happen: {unknown:?}");
     let never: Vec<_> = HAPPENINGS.iter().filter(|what| !happened.contains_key(*what)).collect();
@@ -251,7 +255,7 @@ fn every_planted_bug_is_noticed() {
     let one = std::env::var("PLANT").ok();
     let is_chosen =
         |plant: &Plant| one.as_ref().is_none_or(|one| format!("{plant:?}").contains(one.as_str()));
-    let chosen: Vec<Plant> = Plant::ALL.into_iter().filter(is_chosen).collect();
+    let chosen: Vec<Plant> = Plant::ALL.iter().copied().filter(is_chosen).collect();
     let next = AtomicU64::new(0);
     let unnoticed = Mutex::new(Vec::new());
     let try_next = || {

@@ -22,7 +22,7 @@ use swell_values::{
     subject::Subject,
 };
 
-use crate::{history::History, state};
+use crate::{features::Feature, history::History, state};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plant {
@@ -80,7 +80,7 @@ pub enum Plant {
 }
 
 impl Plant {
-    pub const ALL: [Plant; 47] = [
+    pub const ALL: &[Plant] = &[
         Plant::Concurrency,
         Plant::TwoAttempts,
         Plant::StaleEpoch,
@@ -128,7 +128,24 @@ impl Plant {
         Plant::Removed(Check::ReportOrder),
         Plant::Removed(Check::Clock),
         Plant::Removed(Check::ClockConfirmation),
+        Plant::Removed(Check::TaskStartsOnce),
+        Plant::Removed(Check::TaskIdempotent),
+        Plant::Removed(Check::DataStays),
+        Plant::Removed(Check::ServicesCount),
+        Plant::Removed(Check::Handover),
+        Plant::Removed(Check::AccessoriesFirst),
     ];
+
+    /// The features without which the bug cannot show.
+    pub fn features(self) -> &'static [Feature] {
+        match self {
+            Plant::Removed(Check::TaskStartsOnce | Check::TaskIdempotent) => &[Feature::Migrations],
+            Plant::Removed(Check::DataStays) => &[Feature::Data, Feature::Placement],
+            Plant::Removed(Check::ServicesCount | Check::Handover) => &[Feature::Placement],
+            Plant::Removed(Check::AccessoriesFirst) => &[Feature::Accessory],
+            _ => &[],
+        }
+    }
 
     /// Whether the bug shows only in long histories with in-place rollouts.
     pub fn needs_long_histories(self) -> bool {
@@ -171,6 +188,11 @@ impl Plant {
             Plant::LateTruth | Plant::Removed(Check::ReportOrder) => "reports:",
             Plant::Removed(Check::ConnectedIsNotLost) => "lost:",
             Plant::Removed(Check::RechecksBounded | Check::WatchSparesIrreversible) => "watch:",
+            Plant::Removed(Check::TaskStartsOnce | Check::TaskIdempotent) => "13:",
+            Plant::Removed(Check::DataStays) => "16:",
+            Plant::Removed(Check::ServicesCount) => "17:",
+            Plant::Removed(Check::Handover) => "drain:",
+            Plant::Removed(Check::AccessoriesFirst) => "accessories:",
             Plant::Stuck => "liveness:",
             Plant::Removed(check) => {
                 unreachable!("{check:?} is planted by the simulation of identities")

@@ -9,15 +9,19 @@ use swell_records::{
     cluster::Cluster,
     command::Action,
     fleet::{self, Environment, FleetAction, Presence, Target, TargetByName},
+    health::HealthState,
     pipeline::Pipeline,
+    restore::Consent,
     rollout::{
-        BlockReason, Deployment, OpenRollout, Purpose, Rollout, RolloutAction, RolloutHead,
-        WaitReason, deployment_key,
+        BlockReason, DeployOptions, Deployment, OpenRollout, Purpose, Rollout, RolloutAction,
+        RolloutHead, WaitReason, deployment_key,
     },
     tables::{Key, MemoryTables, ReadTables, Scan, key},
+    task::{OpenTask, TaskRun},
 };
 use swell_rules::{
     context::Applied,
+    health::DeploymentHealth,
     rollout::decide::{Next, start_or_reject},
     testing::World,
 };
@@ -25,6 +29,7 @@ use swell_values::{
     digest::Digest,
     ids::{BuildId, DeploymentId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName},
     subject::Subject,
+    testing::name,
 };
 
 /// Limit for scans. It exceeds the number of records of any kind in a history.
@@ -49,6 +54,25 @@ pub fn rollout_heads(tables: &MemoryTables) -> impl Iterator<Item = &RolloutHead
 
 pub fn open_rollouts(tables: &MemoryTables) -> Vec<Rollout> {
     tables.records().map(|open: &OpenRollout| rollout(tables, open.rollout)).collect()
+}
+
+pub fn open_heads(tables: &MemoryTables) -> impl Iterator<Item = &RolloutHead> {
+    tables.records().map(|open: &OpenRollout| tables.find(&key(open.rollout.0)).unwrap())
+}
+
+/// The runs of tasks that have not ended, oldest first.
+pub fn open_runs(tables: &MemoryTables) -> Vec<TaskRun> {
+    tables.records().filter_map(|open: &OpenTask| tables.find(&key(open.id.0))).cloned().collect()
+}
+
+pub fn health(tables: &MemoryTables, deployment: &Deployment) -> HealthState {
+    DeploymentHealth::of(tables, deployment, &connected_targets(tables)).unwrap().state()
+}
+
+/// Whether state keeps the reports on `deployment`. It drops those on a pipeline or an environment
+/// that was removed or renamed.
+pub fn keeps_reports(tables: &MemoryTables, deployment: &DeploymentId) -> bool {
+    tables.find::<Pipeline>(&key(deployment.pipeline.owner().as_str())).is_some()
 }
 
 pub fn open_builds(tables: &MemoryTables) -> Vec<&Build> {
@@ -131,6 +155,16 @@ pub fn presence_after(
 }
 
 pub fn start(environment: EnvironmentName, release: ReleaseId, purpose: Purpose) -> RolloutAction {
+    start_with(environment, release, purpose, None)
+}
+
+/// Like [`start`], with the answers that the first deploy after a restore needs.
+pub fn start_with(
+    environment: EnvironmentName,
+    release: ReleaseId,
+    purpose: Purpose,
+    consent: Option<Consent>,
+) -> RolloutAction {
     RolloutAction::Create {
         environment,
         release,
@@ -138,7 +172,7 @@ pub fn start(environment: EnvironmentName, release: ReleaseId, purpose: Purpose)
         why: None,
         if_plan: None,
         force: false,
-        options: Default::default(),
+        options: DeployOptions { consent, ..DeployOptions::default() },
     }
 }
 
@@ -159,7 +193,7 @@ pub fn begins(action: &RolloutAction) -> bool {
 
 /// The rollout that an action is about.
 pub fn rollout_of(action: &Action) -> Option<RolloutId> {
-    let Action::Rollout(action) = action else { return None };
+    let Action::Rollout(action) = action.plain() else { return None };
     Some(match action {
         RolloutAction::Create { .. }
         | RolloutAction::Reconfigure { .. }
@@ -208,12 +242,14 @@ pub fn changed_builds(applied: &Applied) -> BTreeSet<BuildId> {
     subjects(applied).filter_map(id).collect()
 }
 
-/// Every pipeline in every environment, deployed or not.
+/// Every pipeline and its accessory in every environment, deployed or not.
 pub fn possible_deployments(tables: &MemoryTables) -> Vec<DeploymentId> {
     let mut all = Vec::new();
-    for pipeline in tables.records::<Pipeline>() {
-        let environments = tables.records::<Environment>();
-        all.extend(environments.map(|one| DeploymentId::new(&pipeline.name, &one.name)));
+    for Pipeline { name: owner, .. } in tables.records() {
+        for pipeline in [owner, &owner.with_accessory(&name("db")).unwrap()] {
+            let environments = tables.records::<Environment>();
+            all.extend(environments.map(|one| DeploymentId::new(pipeline, &one.name)));
+        }
     }
     all
 }

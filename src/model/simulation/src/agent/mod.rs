@@ -4,17 +4,30 @@
 //! long the servers are down. The real agent is less strict for an instance that stops in place: it
 //! relies on the drain alone to give connected gateways enough time.
 
+mod disk;
 mod workload;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use swell_records::fleet::observation::{AssignedBy, Progress, Report, ReportOrigin};
-use swell_rules::fleet::ReturningAgent;
-use swell_values::{
-    ids::{AgentId, DeploymentId, ReleaseId, TargetName},
-    testing::name,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
 };
 
+use swell_records::{
+    fleet::observation::{Progress, Report, ReportOrigin},
+    task::TaskExit,
+};
+use swell_rules::fleet::ReturningAgent;
+use swell_values::{
+    ids::{AgentId, DeploymentId, ReleaseId, TargetName, TaskId},
+    testing::name,
+};
+use swell_wire::desired::DesiredTarget;
+
+use self::workload::Host;
+pub use self::{
+    disk::Directory,
+    workload::{Instance, Workload},
+};
 use crate::{random::Random, snapshot::Snapshot};
 
 /// The way in which the instances of a release behave.
@@ -37,69 +50,24 @@ pub enum PortState {
     Stopped,
 }
 
-/// The random conditions for one step of a workload. `in_place` and `taken` are set only while the
-/// workload fetches or starts a release.
-#[derive(Default)]
-struct Luck {
-    /// Whether an instance that is started fails.
-    unlucky: bool,
-    /// Whether a failed instance is started again.
-    recovers: bool,
-    in_place: bool,
-    faults: bool,
-    /// Ports of other deployments' instances.
-    taken: BTreeSet<u16>,
+/// The troubles that may befall instances in one step.
+#[derive(Debug, Clone, Copy)]
+pub struct Troubles {
+    pub faults: bool,
+    pub hangs: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
-    Current,
-    /// Kept running beside the current one.
-    Warm,
-    Leaving,
-}
+/// A run of a task, and the number of its attempt.
+pub type Attempt = (TaskId, u32);
 
-#[derive(Debug, Clone)]
-struct Instance {
-    release: ReleaseId,
-    port: u16,
-    role: Role,
-    is_up: bool,
-    /// Sequence number of the first message of this incarnation that reports the instance as
-    /// draining.
-    shown_leaving: Option<u64>,
-    /// Whether all gateways have applied routes without this instance.
-    is_confirmed: bool,
-}
-
-/// The release and the instances of one deployment on a target.
-#[derive(Debug, Clone)]
-pub struct Workload {
-    pub assigned: Option<ReleaseId>,
-    /// The rollout step that assigned the release.
-    assigned_by: Option<AssignedBy>,
-    /// The release that keeps running beside the assigned one.
-    beside: Option<ReleaseId>,
-    pub progress: Progress,
-    ports: Option<[u16; 2]>,
-    instances: Vec<Instance>,
-    /// Whether something changed that no message has reported yet.
-    pub is_unsaid: bool,
-    /// The last report, with the sequence number of its message.
-    said: Option<(u64, Report)>,
-    /// Whether all gateways have applied routes that reflect the last report.
-    is_routed: bool,
-}
-
-/// Assignment of a deployment, as a server sends it to a target.
+/// What an agent knows about the attempts of tasks.
 #[derive(Debug, Clone, Default)]
-pub struct Desired {
-    pub release: Option<ReleaseId>,
-    /// The rollout step that assigned the release.
-    pub by: Option<AssignedBy>,
-    pub ports: Option<[u16; 2]>,
-    /// The release that keeps running beside the assigned one.
-    pub beside: Option<ReleaseId>,
+pub struct Attempts {
+    /// In memory: the attempts that the agent saw queued. Each has its claim, and a flag for
+    /// whether the request to start it has been answered.
+    pub starting: BTreeMap<Attempt, (u64, bool)>,
+    /// On disk: the shims, each with its exit once it has ended.
+    pub shims: BTreeMap<Attempt, Option<TaskExit>>,
 }
 
 /// A connection to a server, which does not survive a restart of the server.
@@ -119,13 +87,17 @@ pub struct Agent {
     pub incarnation: u64,
     pub sequence: u64,
     pub session: Option<Session>,
-    /// Log index of the desired state that the agent follows.
-    pub following: u64,
+    /// The desired state that the agent follows.
+    pub desired: Option<Rc<DesiredTarget>>,
     /// Whether the machine is off.
     pub is_off: bool,
+    /// Whether the machine runs, but cannot reach the servers.
+    pub is_cut_off: bool,
     pub role: &'static str,
     pub workloads: BTreeMap<DeploymentId, Workload>,
     pub ports: BTreeMap<u16, PortState>,
+    pub disk: BTreeMap<DeploymentId, Directory>,
+    pub attempts: Attempts,
     machines: u64,
     /// `None` once the agent has sent the reports that its target needs to count as connected.
     returning: Option<ReturningAgent>,
@@ -145,11 +117,14 @@ impl Agent {
             incarnation: 1,
             sequence: 0,
             session: None,
-            following: 0,
+            desired: None,
             is_off: false,
+            is_cut_off: false,
             role,
             workloads: BTreeMap::new(),
             ports: BTreeMap::new(),
+            disk: BTreeMap::new(),
+            attempts: Attempts::default(),
             machines: 0,
             returning: None,
             awaited: 0,
@@ -162,12 +137,8 @@ impl Agent {
         self.session = None;
         self.incarnation += 1;
         self.sequence = 0;
-        for workload in self.workloads.values_mut() {
-            workload.repeat();
-            for instance in &mut workload.instances {
-                instance.shown_leaving = None;
-            }
-        }
+        self.attempts.starting.clear();
+        self.workloads.values_mut().for_each(Workload::forget_messages);
     }
 
     /// Replaces the machine by an empty one of the same name.
@@ -177,136 +148,127 @@ impl Agent {
         self.id = AgentId(format!("{}-{}", self.number, self.machines));
         self.incarnation = 1;
         self.sequence = 0;
-        self.following = 0;
+        self.desired = None;
         self.workloads.clear();
+        self.disk.clear();
+        self.attempts = Attempts::default();
         for port in self.ports.values_mut() {
             *port = PortState::Died;
         }
     }
 
-    /// Whether a server would send this assignment: either it differs from the one that the agent
-    /// follows, or a rollout has assigned it again.
-    pub fn is_news(
-        &self,
-        deployment: &DeploymentId,
-        Desired { release, by, ports, beside }: &Desired,
-    ) -> bool {
-        match self.workloads.get(deployment) {
-            None => release.is_some() || by.is_some(),
-            Some(workload) => {
-                let has_other_ports = ports.is_some() && *ports != workload.ports;
-                (&workload.assigned, &workload.beside) != (release, beside)
-                    || has_other_ports
-                    || by.is_some() && *by != workload.assigned_by
-            }
-        }
+    /// Replaces the machine by one of the same name, to which a person has copied the data.
+    pub fn replace_with_data(&mut self) {
+        let copies = self.disk.iter().map(|(id, rows)| (id.clone(), rows.copied())).collect();
+        self.replace();
+        self.disk = copies;
     }
 
-    /// Assigns the release of a deployment. An assignment of no release is ignored if the
-    /// deployment never ran here, unless a rollout made that assignment.
-    pub fn assign(
-        &mut self,
-        deployment: &DeploymentId,
-        Desired { release: assigned, by, ports, beside }: Desired,
-    ) {
-        if assigned.is_none() && by.is_none() && !self.workloads.contains_key(deployment) {
-            return;
-        }
-        let workload = self.workloads.entry(deployment.clone()).or_insert_with(|| Workload {
-            assigned: None,
-            assigned_by: None,
-            beside: None,
-            progress: Progress::Stopped,
-            ports: None,
-            instances: Vec::new(),
-            is_unsaid: false,
-            said: None,
-            is_routed: false,
-        });
+    /// Whether a server would send `desired`: either it differs from the state that the agent
+    /// follows, or a rollout or restart has assigned something again.
+    pub fn is_news(&self, desired: &DesiredTarget) -> bool {
+        let Some(known) = &self.desired else { return true };
+        let is_new_step = |(id, step)| known.assigned_by.get(id) != Some(step);
+        known.state_version.cluster != desired.state_version.cluster
+            || known.deployments != desired.deployments
+            || !known.kept.keys().eq(desired.kept.keys())
+            || desired.assigned_by.iter().any(is_new_step)
+    }
 
-        if ports.is_some() {
-            workload.ports = ports;
+    /// Gives each deployment its part of `desired`.
+    pub fn follow(&mut self, mut desired: Rc<DesiredTarget>) {
+        let before = self.desired.take();
+        if let Some(before) = &before
+            && !desired.kept.is_empty()
+        {
+            Rc::make_mut(&mut desired).inherit(before);
         }
-        let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(workload.assigned_by));
-        workload.is_unsaid |= by != workload.assigned_by;
-        workload.assigned_by = by;
-        workload.beside = beside;
-        if workload.assigned != assigned || is_new_attempt {
-            workload.assigned = assigned;
-            workload.is_unsaid = true;
-            workload.begin();
+        for id in reported_on(&desired) {
+            self.workloads.entry(id).or_insert_with(Workload::new);
         }
+
+        for (id, workload) in &mut self.workloads {
+            let round = |state: &DesiredTarget| state.deployments.get(id)?.healing.clone();
+            if let Some(healing) = round(&desired)
+                && healing.targets.contains(&self.name)
+                && before.as_deref().and_then(round) != Some(healing)
+            {
+                workload.heal();
+            }
+            workload.assign(desired.release_of(id), desired.assigned_by.get(id).copied());
+        }
+        for id in desired.kept.keys() {
+            // Even a deployment of which the agent has nothing gets a first report.
+            self.workloads.get_mut(id).unwrap().is_unsaid = true;
+        }
+        self.desired = Some(desired);
     }
 
     /// Takes one step towards the assigned release of each deployment.
     pub fn work(
         &mut self,
-        behavior: fn(&ReleaseId) -> Behavior,
-        is_in_place: impl Fn(&ReleaseId) -> bool,
-        faults: bool,
+        behavior: impl Fn(&ReleaseId) -> Behavior,
+        Troubles { faults, hangs }: Troubles,
         random: &mut Random,
     ) {
         for place in 0..self.workloads.len() {
             let (deployment, workload) = self.workloads.iter().nth(place).unwrap();
-            let behavior = workload.assigned.as_ref().map_or(Behavior::Good, behavior);
+            let behavior = workload.assigned().map_or(Behavior::Good, &behavior);
             let unlucky = match behavior {
                 Behavior::Good => faults && random.chance(2),
                 Behavior::Bad(of) => u64::from(self.number) % of == 0,
                 Behavior::Slow => random.chance(40),
             };
-            let mut luck = Luck {
+            let mut taken = BTreeSet::new();
+            if !matches!(workload.progress, Progress::Healthy | Progress::Stopped) {
+                let others = self.instances().filter(|(other, _)| *other != deployment);
+                taken.extend(others.filter_map(|(_, instance)| Some(instance.port.as_ref()?.1)));
+            }
+
+            let (deployment, workload) = self.workloads.iter_mut().nth(place).unwrap();
+            workload.work(&mut Host {
                 unlucky,
                 recovers: !matches!(behavior, Behavior::Bad(_)),
                 faults,
-                ..Luck::default()
-            };
-
-            if matches!(workload.progress, Progress::Fetching | Progress::Starting) {
-                let others = self.workloads.iter().filter(|(other, _)| *other != deployment);
-                luck.taken = others
-                    .flat_map(|(_, workload)| &workload.instances)
-                    .map(|instance| instance.port)
-                    .collect();
-                luck.in_place = workload.assigned.as_ref().is_some_and(&is_in_place);
-            }
-            self.workloads.values_mut().nth(place).unwrap().work(&luck, random, &mut self.ports);
+                hangs,
+                taken,
+                ports: &mut self.ports,
+                directory: self.disk.entry(deployment.clone()).or_default(),
+                random,
+            });
         }
+    }
+
+    /// Every instance on the machine, with its deployment.
+    pub fn instances(&self) -> impl Iterator<Item = (&DeploymentId, &Instance)> {
+        let all = self.workloads.iter();
+        all.flat_map(|(id, workload)| workload.instances.iter().map(move |one| (id, one)))
+    }
+
+    /// The instances of one deployment.
+    pub fn instances_of(&self, deployment: &DeploymentId) -> &[Instance] {
+        self.workloads.get(deployment).map_or(&[], |workload| &workload.instances)
+    }
+
+    /// Whether the machine's disk has data of `deployment`.
+    pub fn has_rows(&self, deployment: &DeploymentId) -> bool {
+        self.disk.get(deployment).is_some_and(|directory| directory.has_rows)
     }
 
     /// Handles `Routed`: all gateways have applied routes that reflect the message `sequence`.
     pub fn routed(&mut self, sequence: u64) {
         for workload in self.workloads.values_mut() {
-            workload.is_routed |=
-                workload.said.as_ref().is_some_and(|(said_in, _)| *said_in <= sequence);
-            for instance in &mut workload.instances {
-                instance.is_confirmed |= instance.role == Role::Leaving
-                    && instance.shown_leaving.is_some_and(|shown| shown <= sequence);
-            }
+            workload.routed(sequence);
         }
     }
 
     /// Returns the next message, with reports on the deployments that changed. Returns `None` if no
     /// deployment changed.
     pub fn message(&mut self) -> Option<(ReportOrigin, Vec<Report>)> {
-        let mut reports = Vec::new();
         let sequence = self.sequence + 1;
-        for (deployment, workload) in &mut self.workloads {
-            if std::mem::take(&mut workload.is_unsaid) {
-                let report = workload.report(deployment);
-                if workload.said.as_ref().is_some_and(|(_, said)| *said == report) {
-                    continue;
-                }
-                workload.said = Some((sequence, report.clone()));
-                workload.is_routed = false;
-                reports.push(report);
-                for instance in
-                    workload.instances.iter_mut().filter(|instance| instance.role == Role::Leaving)
-                {
-                    instance.shown_leaving.get_or_insert(sequence);
-                }
-            }
-        }
-
+        let workloads = self.workloads.iter_mut();
+        let reports: Vec<Report> =
+            workloads.filter_map(|(id, workload)| workload.next_report(id, sequence)).collect();
         if reports.is_empty() {
             return None;
         }
@@ -344,7 +306,7 @@ impl Agent {
     /// view of state.
     pub fn complete_reports(&mut self, view: &Snapshot) -> Option<(ReportOrigin, Vec<Report>)> {
         let (returning, target) = self.returning.as_ref().zip(self.target)?;
-        let sequence = returning.sufficient(&view.deployments(target))?;
+        let sequence = returning.sufficient(&reported_on(view.desired(target)?))?;
         let missing = returning.missing_reports(&view.tables, target, &self.id).unwrap();
         self.awaited = sequence;
         self.returning = None;
@@ -365,22 +327,19 @@ impl Agent {
     /// Whether two environments of one pipeline have a serving instance here.
     pub fn serves_a_pipeline_twice(&self) -> bool {
         let mut seen = BTreeSet::new();
-        let mut served = self.workloads.values().filter_map(Workload::serves);
-        served.any(|release| !seen.insert(&release.pipeline))
+        let serves = |workload: &Workload| workload.instances.iter().any(Instance::serves);
+        let mut served = self.workloads.iter().filter(|(_, workload)| serves(workload));
+        served.any(|(deployment, _)| !seen.insert(&deployment.pipeline))
     }
 
     /// Whether an instance is still to be stopped.
     pub fn has_leaving(&self) -> bool {
-        self.workloads
-            .values()
-            .flat_map(|workload| &workload.instances)
-            .any(|instance| instance.role == Role::Leaving)
+        self.instances().any(|(_, instance)| instance.is_leaving())
     }
+}
 
-    /// Lets instances stop without waiting for gateways. This deliberately breaks invariant 12.
-    pub fn confirm_all(&mut self) {
-        for instance in self.workloads.values_mut().flat_map(|workload| &mut workload.instances) {
-            instance.is_confirmed |= instance.role == Role::Leaving;
-        }
-    }
+/// The deployments on which an agent that follows `desired` reports.
+fn reported_on(desired: &DesiredTarget) -> BTreeSet<DeploymentId> {
+    let named = desired.deployments.keys().chain(desired.assigned_by.keys());
+    named.chain(desired.kept.keys()).cloned().collect()
 }

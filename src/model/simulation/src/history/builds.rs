@@ -7,13 +7,13 @@ use swell_records::{
 };
 use swell_rules::testing::{artifact, commit, lost, phase_record};
 use swell_values::{
-    ids::{BuildId, PipelineName},
+    ids::{BuildId, PipelineName, ReleaseId},
     subject::Subject,
     testing::name,
 };
 
-use super::{History, Step, setup::LOSSES_OFTEN};
-use crate::state;
+use super::{History, Step, files::Origin, setup::LOSSES_OFTEN};
+use crate::{features::Feature, state};
 
 impl History {
     pub(super) fn builds(&mut self) -> Step {
@@ -57,7 +57,7 @@ impl History {
         let commit = commit(number);
         if self.random.chance(15) {
             self.note("artifact imported");
-            let file = self.draw_file(&pipeline);
+            let file = self.draw_file(&pipeline, Origin::Script);
             return self.import(&pipeline, number, git_ref, file);
         }
 
@@ -73,8 +73,20 @@ impl History {
         .map(drop)
     }
 
+    /// Makes a release of a new commit, on a branch that no environment deploys by itself.
+    pub(super) fn push_quietly(
+        &mut self,
+        pipeline: &PipelineName,
+    ) -> Result<Option<ReleaseId>, String> {
+        let file = self.draw_usual_file(pipeline);
+        self.next_commit = self.next_commit.wrapping_add(1);
+        let before = self.releases[pipeline].len();
+        self.import(pipeline, self.next_commit, "refs/heads/next", file)?;
+        Ok(self.releases[pipeline].get(before).cloned())
+    }
+
     /// Makes a release of the commit `number` without a build.
-    pub(super) fn import(
+    fn import(
         &mut self,
         pipeline: &PipelineName,
         number: u8,
@@ -180,19 +192,28 @@ impl History {
                 attempt,
                 phase: phase_record(next),
             }),
-            None => {
-                let number = u8::from_str_radix(&build.commit.as_str()[38..], 16).unwrap();
-                let file = Box::new(self.draw_file(&build.pipeline));
-                self.lead(BuildAction::Succeed {
-                    build: id,
-                    attempt,
-                    artifact: artifact(number),
-                    file,
-                    log: None,
-                })?;
-                self.remember_release(&build.pipeline, id);
-                Ok(())
-            }
+            None => self.succeed(&build, attempt),
+        }
+    }
+
+    fn succeed(&mut self, build: &Build, attempt: u32) -> Step {
+        let image =
+            if self.has(Feature::Images) { self.record_image(build, attempt)? } else { None };
+        let origin = if image.is_some() { Origin::Dockerfile } else { Origin::Script };
+        let number = u8::from_str_radix(&build.commit.as_str()[38..], 16).unwrap();
+        let succeed = BuildAction::Succeed {
+            build: build.id,
+            attempt,
+            artifact: artifact(number),
+            file: Box::new(self.draw_file(&build.pipeline, origin)),
+            log: None,
+        };
+
+        self.lead(succeed)?;
+        self.remember_release(&build.pipeline, build.id);
+        match image {
+            Some(image) => self.check_built_image(build.id, &image),
+            None => Ok(()),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Faults of machines and networks: servers that fall silent, agents that move, restart or are
 //! replaced, and outages of all servers.
 
+use swell_records::fleet::{FleetAction, TARGET_GRACE};
+
 use super::{History, Step};
 
 impl History {
@@ -13,8 +15,12 @@ impl History {
                     self.end_session(agent);
                 }
             }
+            if self.agents[agent].is_cut_off && self.random.chance(40) {
+                self.agents[agent].is_cut_off = false;
+            }
             let server = self.random.below(self.servers.len());
-            if self.agents[agent].is_off || !self.servers[server].is_up {
+            let is_away = self.agents[agent].is_off || self.agents[agent].is_cut_off;
+            if is_away || !self.servers[server].is_up {
                 continue;
             }
             match self.agents[agent].session {
@@ -37,6 +43,17 @@ impl History {
             self.connect(agent, server)?;
         }
         self.say_presence()
+    }
+
+    /// Cuts a machine off from the servers, for so long that its target is lost. Its instances
+    /// keep running.
+    pub(super) fn cut_off(&mut self, agent: usize) -> Step {
+        self.agents[agent].is_cut_off = true;
+        self.end_session(agent);
+        self.say_presence()?;
+        self.world.now.0 += TARGET_GRACE.0;
+        let targets = self.agents[agent].target.into_iter().collect();
+        self.lead(FleetAction::DeclareLost { targets })
     }
 
     pub(super) fn faults(&mut self) -> Step {
@@ -112,30 +129,37 @@ impl History {
             self.note("all servers away during a switch");
         }
 
-        let now = self.world.now;
-        for server in &mut self.servers {
-            server.fall_silent(true, now);
-        }
-
-        for gateway in &mut self.gateways {
-            gateway.lose_server(now);
-        }
-        for agent in 0..self.agents.len() {
-            self.end_session(agent);
-        }
+        self.stop_all_servers();
         for _ in 0..3 + self.random.below(6) {
             self.world.now.0 += self.random.below(600_000) as u64;
             for agent in 0..self.agents.len() {
                 if self.random.chance(10) {
                     self.agents[agent].restart();
                 }
-                self.work(agent);
+                self.work(agent)?;
             }
             self.check_routes()?;
         }
 
+        self.start_all_servers()
+    }
+
+    pub(super) fn stop_all_servers(&mut self) {
+        let now = self.world.now;
+        for server in &mut self.servers {
+            server.fall_silent(true, now);
+        }
+        for gateway in &mut self.gateways {
+            gateway.lose_server(now);
+        }
+        for agent in 0..self.agents.len() {
+            self.end_session(agent);
+        }
         self.routings.clear();
         self.in_flight.clear();
+    }
+
+    pub(super) fn start_all_servers(&mut self) -> Step {
         // The outage does not count toward the time for which a gateway has been disconnected.
         let now = self.world.now;
         for gateway in &mut self.gateways {

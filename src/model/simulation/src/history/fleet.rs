@@ -4,20 +4,20 @@
 use std::rc::Rc;
 
 use roaring::RoaringBitmap;
-use swell_pipeline_file::Start;
 use swell_records::{
     fleet::{
         FleetAction,
         observation::{Observation, ReportOrigin, TargetReports, observation_key},
     },
-    release::{Release, release_key},
+    restore::Restore,
     tables::{MemoryTables, ReadTables},
 };
-use swell_values::ids::{DeploymentId, ReleaseId};
+use swell_values::ids::DeploymentId;
 
-use super::{History, Routing, Step};
+use super::{History, Routing, Step, behavior};
 use crate::{
-    agent::{Session, Workload},
+    agent::{Session, Troubles, Workload},
+    features::Feature,
     plant::Plant,
     server::Message,
     snapshot::Snapshot,
@@ -35,8 +35,9 @@ impl History {
             if self.agents[agent].is_off || self.faults && self.random.chance(30) {
                 continue;
             }
-            self.follow(agent);
-            self.work(agent);
+            self.follow(agent)?;
+            self.work(agent)?;
+            self.run_tasks(agent)?;
             self.hand_over(agent);
         }
 
@@ -61,42 +62,54 @@ impl History {
 
     /// Sends the agent its desired state, as its server knows it. The agent refuses a state that is
     /// older than the one it follows.
-    fn follow(&mut self, agent: usize) {
-        let Some(Session { server, .. }) = self.agents[agent].session else { return };
-        let Some(target) = self.agents[agent].target else { return };
-        let view = &self.servers[server].view;
-        if view.index < self.agents[agent].following {
-            self.note("older desired state refused");
-            return;
+    fn follow(&mut self, agent: usize) -> Step {
+        let Some(Session { server, .. }) = self.agents[agent].session else { return Ok(()) };
+        let Some(target) = self.agents[agent].target else { return Ok(()) };
+        let view = Rc::clone(&self.servers[server].view);
+        let Some(desired) = view.desired(target) else { return Ok(()) };
+        let restore = Restore::load(&view.tables).unwrap();
+        if restore.is_some_and(|restore| !restore.surveyed.contains(target)) {
+            return Ok(());
         }
 
-        let agent = &mut self.agents[agent];
-        let desired = view.assignments(target);
-        if desired.iter().any(|(deployment, desired)| agent.is_news(deployment, desired)) {
-            agent.following = view.index;
-            for (deployment, desired) in desired.iter() {
-                agent.assign(deployment, desired.clone());
-            }
+        let followed = self.agents[agent].desired.clone();
+        if followed.as_ref().is_some_and(|known| desired.state_version < known.state_version) {
+            self.note("older desired state refused");
+            return Ok(());
         }
+        if self.agents[agent].is_news(desired) {
+            self.agents[agent].follow(Rc::clone(desired));
+        }
+        Ok(())
     }
 
     /// Lets the agent take one step, whether it is connected or not.
-    pub(super) fn work(&mut self, agent: usize) {
-        if self.plant == Some(Plant::EarlyDrain) {
-            self.agents[agent].confirm_all();
-        }
-        if self.agents[agent].serves_a_pipeline_twice() {
+    pub(super) fn work(&mut self, place: usize) -> Step {
+        if self.agents[place].serves_a_pipeline_twice() {
             self.note("target serves a pipeline in two environments");
         }
-        if self.agents[agent].workloads.values().any(Workload::takes_warm_back) {
+        if self.agents[place].workloads.values().any(Workload::takes_warm_back) {
             self.note("warm instance taken back");
         }
 
-        let is_in_place = |release: &ReleaseId| {
-            let release: &Release = self.world.tables.find(&release_key(release)).unwrap();
-            release.file.service.values().any(|service| service.start == Start::InPlace)
-        };
-        self.agents[agent].work(Self::behavior, is_in_place, self.faults, &mut self.random);
+        let troubles = Troubles { faults: self.faults, hangs: self.has(Feature::Hangs) };
+        let agent = &mut self.agents[place];
+        if self.plant == Some(Plant::EarlyDrain) {
+            agent.workloads.values_mut().for_each(Workload::confirm_all);
+        }
+        agent.work(|release| behavior(&self.fixes, release), troubles, &mut self.random);
+
+        let mut opened = Vec::new();
+        for (id, directory) in &mut agent.disk {
+            if std::mem::take(&mut directory.was_opened) {
+                opened.push(id.clone());
+            }
+        }
+        for id in opened {
+            let may_grow = self.data_grows && !id.pipeline.is_accessory();
+            self.ledger.data_opened(agent, &id, if may_grow { usize::MAX } else { 1 })?;
+        }
+        Ok(())
     }
 
     /// Sends the agent's next message to its server.
@@ -217,6 +230,7 @@ impl History {
         }
 
         self.agents[agent].target = known;
+        self.survey_agent(agent)?;
         self.sessions += 1;
         self.agents[agent].session = Some(Session { server, number: self.sessions });
         let reports_known = self.reports_known(agent, server);
@@ -228,7 +242,9 @@ impl History {
     /// every deployment.
     fn reports_known(&self, agent: usize, server: usize) -> bool {
         let agent = &self.agents[agent];
-        state::possible_deployments(&self.world.tables).iter().all(|deployment| {
+        let mut deployments = state::possible_deployments(&self.world.tables);
+        deployments.extend(agent.workloads.keys().cloned());
+        deployments.iter().all(|deployment| {
             let known = agent.target.and_then(|target| {
                 observation(&self.servers[server].view.tables, deployment, target)
             });
@@ -275,7 +291,8 @@ impl History {
                 let known = observation(&self.world.tables, deployment, target);
                 let is_known =
                     known.as_ref().is_some_and(|known| known.report == workload.report(deployment));
-                if !is_known && !workload.is_unsaid {
+                let is_kept = state::keeps_reports(&self.world.tables, deployment);
+                if is_kept && !is_known && !workload.is_unsaid {
                     let known = known.map(|known| known.report);
                     let what = workload.report(deployment);
                     return Err(format!(

@@ -55,6 +55,9 @@ impl History {
             self.find_server(place);
             return Ok(());
         };
+        if self.gateways[place].needs_survey {
+            return self.survey_gateway(place);
+        }
         if self.gateways[place].update.is_some() {
             return Ok(());
         }

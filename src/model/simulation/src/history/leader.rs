@@ -6,11 +6,13 @@ use swell_records::{
     command::{Action, ClusterAction},
     fleet::EnvironmentAction,
     gate::Gate,
-    rollout::{Deployment, Rollout, RolloutAction, RolloutState, Verdict, WaitReason},
+    rollout::{BlockReason, Deployment, Rollout, RolloutAction, RolloutState, Verdict, WaitReason},
 };
 use swell_rules::{
-    reconcile::{self, Now},
-    rollout::decide::{Conditions, Next, next},
+    rollout::{
+        decide::{Conditions, Next, next, promotion_step},
+        stragglers,
+    },
     testing::evidence,
 };
 use swell_values::{ids::Epoch, principal::Principal, units::Millis};
@@ -49,7 +51,12 @@ impl History {
         self.run_watches()?;
         self.report_findings()?;
         self.waits.clear();
-        for rollout in self.open_rollouts() {
+        for open in self.open_rollouts() {
+            // The step of one rollout may have changed another.
+            let rollout = self.rollout(open.id);
+            if rollout.state.is_end() {
+                continue;
+            }
             let mut next = self.decide(&rollout)?;
             if self.plant == Some(Plant::Stuck) && rollout.gate == Gate::Bake {
                 next.action = None;
@@ -58,6 +65,10 @@ impl History {
             let Some(waits_for) = next.waits_for else {
                 return Err(format!("{} is {} and waits for nothing", rollout.id, rollout.state));
             };
+            if matches!(waits_for, WaitReason::Blocked(BlockReason::Promotion(_))) {
+                let step = promotion_step(&self.world.tables, &rollout, self.wall_time()).unwrap();
+                step.into_iter().try_for_each(|action| self.lead(action))?;
+            }
             self.waits.insert(rollout.id, waits_for);
             if let Some(action) = next.action {
                 if matches!(action, RolloutAction::RevertTargets { .. })
@@ -68,6 +79,10 @@ impl History {
                 self.lead_decided(&rollout, action)?;
             }
         }
+        self.lead_tasks()?;
+        self.advance_windows()?;
+        self.attach()?;
+        self.clean_up()?;
         self.catch_up()
     }
 
@@ -87,14 +102,54 @@ impl History {
 
     /// Lets the reconciler take its next steps.
     fn catch_up(&mut self) -> Step {
-        for deployment in state::deployments(&self.world.tables) {
-            self.step_clocks.wake(deployment.id());
+        for action in swell_rules::placement::due_actions(&self.world.tables).unwrap() {
+            self.lead(action)?;
         }
-        let wall = self.servers[self.leader].wall(self.world.now);
-        let now = Now { monotonic: Millis(self.world.now.0), wall };
-        let next = reconcile::next(&self.world.tables, &mut self.step_clocks, now).unwrap();
-        for action in next.actions {
-            if matches!(action, Action::Environment(EnvironmentAction::CatchUp { .. })) {
+        for deployment in state::deployments(&self.world.tables) {
+            let place = (deployment.environment.clone(), deployment.pipeline.clone());
+            let (name, pipeline) = place.clone();
+            if deployment.is_rotation_due() {
+                self.lead(EnvironmentAction::StartRotation { name, pipeline })?;
+                continue;
+            }
+            let now = self.wall_time();
+            let members = self.members(&name);
+            let targets = self
+                .unhealthy
+                .entry(place.clone())
+                .or_default()
+                .overdue(&self.world.tables, &deployment, &members, now)
+                .unwrap();
+            if !targets.is_empty()
+                && swell_rules::rollout::healing::next_round(&deployment, now).is_some()
+            {
+                self.lead(EnvironmentAction::Heal { name, pipeline, targets })?;
+                continue;
+            }
+            if let Some(restart) = deployment.open_restart() {
+                let waited = self
+                    .batch_clocks
+                    .entry(place.clone())
+                    .or_default()
+                    .elapsed(&restart.batch, Millis(self.world.now.0));
+                if let Some(action) = swell_rules::rollout::restart_steps::next(
+                    &self.world.tables,
+                    &deployment,
+                    waited,
+                )
+                .unwrap()
+                {
+                    self.lead(action)?;
+                    continue;
+                }
+            }
+            let waited = self
+                .step_clocks
+                .entry(place)
+                .or_default()
+                .elapsed(&deployment.catching_up, Millis(self.world.now.0));
+            if let Some(action) = stragglers::next(&self.world.tables, &deployment, waited).unwrap()
+            {
                 self.note("stragglers caught up");
             }
             self.lead(action)?;
@@ -197,6 +252,7 @@ impl History {
         self.asleep.clear();
         self.step_clocks = Default::default();
         self.gone_since.clear();
+        self.leads_since = self.world.now;
 
         let epoch = Epoch(self.epoch);
         let server = self.servers[leader].id;

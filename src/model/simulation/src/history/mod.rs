@@ -4,40 +4,55 @@
 mod builds;
 mod changes;
 mod clocks;
+mod exercises;
 mod faults;
+mod files;
 mod fleet;
 mod gateways;
+mod images;
 mod leader;
 mod people;
+mod placement;
 mod processes;
+mod protection;
+mod renames;
+mod restore;
+mod settings;
 mod settle;
 mod setup;
+mod sites;
+mod tasks;
 mod traffic;
 mod watch;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     rc::Rc,
 };
 
 use swell_records::{
+    change::Change,
     command::{Action, Command},
     rollout::{Rollout, WaitReason},
 };
 use swell_rules::{context::Applied, reconcile::Clocks, rollout::StageClock, testing::World};
 use swell_values::{
     check::Removal,
-    ids::{EnvironmentName, Epoch, PipelineName, ReleaseId, RolloutId, TargetName},
-    principal::Principal,
+    ids::{EnvironmentName, Epoch, GatewayId, PipelineName, ReleaseId, RolloutId, TargetName},
+    principal::{Principal, Role},
     testing::name,
     units::Timestamp,
 };
 
+use self::{images::Images, restore::Backup};
 use crate::{
     agent::{Agent, Behavior},
     asleep::Asleep,
+    commands::kind_of,
+    features::{Feature, Features},
     gateway::Gateway,
     invariants::Checks,
+    ledger::Ledger,
     plant::{self, Plant},
     random::Random,
     server::Server,
@@ -49,6 +64,9 @@ use crate::{
 /// `TRACE` is set.
 const TRACE: usize = 30;
 const TRACE_CHARS: usize = 500;
+
+/// Number of further commands that a history applies for each of its first eight features.
+const COMMANDS_OF_FEATURE: usize = 30;
 
 pub type Step = Result<(), String>;
 
@@ -63,6 +81,7 @@ struct Routing {
 pub struct History {
     pub world: World,
     pub random: Random,
+    pub features: Features,
     pub agents: Vec<Agent>,
     pub servers: Vec<Server>,
     pub gateways: Vec<Gateway>,
@@ -73,8 +92,11 @@ pub struct History {
     pub pipelines: Vec<PipelineName>,
     pub releases: BTreeMap<PipelineName, Vec<ReleaseId>>,
     pub checks: Checks,
+    pub ledger: Ledger,
     pub plant: Option<Plant>,
     pub applied: usize,
+    /// The kinds of the applied commands.
+    pub kinds: BTreeSet<String>,
     pub rejected: BTreeMap<&'static str, usize>,
     /// Counts of `coverage::HAPPENINGS`.
     pub happened: BTreeMap<&'static str, usize>,
@@ -87,8 +109,21 @@ pub struct History {
     in_flight: Vec<Command>,
     clocks: BTreeMap<RolloutId, StageClock>,
     asleep: Asleep,
-    step_clocks: Clocks,
+    step_clocks: BTreeMap<(EnvironmentName, PipelineName), StepClock>,
+    unhealthy:
+        BTreeMap<(EnvironmentName, PipelineName), swell_rules::rollout::healing::UnhealthySince>,
+    batch_clocks: BTreeMap<(EnvironmentName, PipelineName), StepClock>,
     gone_since: BTreeMap<u32, Timestamp>,
+    /// The time at which the leader took office.
+    leads_since: Timestamp,
+    images: Images,
+    backup: Option<Backup>,
+    /// The generation that the last restore began. 0 before the first.
+    generation: u64,
+    /// Whether the faults have stopped for good.
+    is_settling: bool,
+    /// The releases that were made after the faults stopped. They all work.
+    fixes: BTreeSet<ReleaseId>,
     routings: Vec<Routing>,
     /// The log index of the newest `Routed` that was sent to agents.
     newest_routed: u64,
@@ -109,6 +144,9 @@ pub struct History {
     begins_deployed: bool,
     /// Whether faults begin just after the rollout of a second release, while it is watched.
     begins_watched: bool,
+    /// Whether a service with data may have more than one instance.
+    data_grows: bool,
+    migrations_are_idempotent: bool,
 }
 
 impl History {
@@ -119,12 +157,11 @@ impl History {
             Some(Plant::Removed(check)) => Some(check),
             _ => None,
         });
-        if self.begins_deployed || self.begins_watched {
-            self.begin_with_two_releases()?;
-        }
+        self.begin()?;
 
         let mut steps = 0;
         let calm = self.applied;
+        let least = least + COMMANDS_OF_FEATURE * self.features.count().min(8);
         // A disabled check is noticed only when a rogue actor proposes a command that the check
         // would reject.
         let rogues = if matches!(self.plant, Some(Plant::Removed(_))) { 20 } else { 0 };
@@ -142,10 +179,22 @@ impl History {
             self.step()?;
         }
         self.settle()?;
+        self.exercise()?;
         self.check_all()
     }
 
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.has(feature)
+    }
+
     fn step(&mut self) -> Step {
+        let share = 3 + self.features.count().min(8) as u64;
+        if self.random.chance(share)
+            && let Some(feature) = self.features.pick(&mut self.random)
+        {
+            return self.use_feature(feature);
+        }
+
         match self.random.below(100) {
             0..=25 => self.leader_step(),
             26..=51 => self.fleet(),
@@ -157,6 +206,26 @@ impl History {
             89..=95 => self.gateways(),
             96..=97 => self.faults(),
             _ => self.leadership(),
+        }
+    }
+
+    fn use_feature(&mut self, feature: Feature) -> Step {
+        match feature {
+            Feature::Placement => self.change_placement(),
+            Feature::Data => self.move_data(),
+            Feature::Accessory => self.change_accessory(),
+            Feature::Migrations => self.resolve_task(),
+            Feature::Jobs => self.request_task(),
+            Feature::Secrets => self.change_secret(),
+            Feature::Protection => self.change_protection(),
+            Feature::Restarts => self.restart_or_reconfigure(),
+            // Instances hang by themselves, and need time to be healed.
+            Feature::Hangs => self.time(),
+            Feature::StrayFiles => self.write_stray_file(),
+            Feature::Images => self.change_images(),
+            Feature::Restore => self.back_up_or_restore(),
+            Feature::Sites => self.change_site(),
+            Feature::Renames => self.rename_or_remove(),
         }
     }
 
@@ -196,6 +265,7 @@ impl History {
         let checked = match &outcome {
             Ok(applied) => {
                 self.applied += 1;
+                self.remember(&command, applied);
                 self.asleep.wake(&self.world.tables, &applied.changes);
                 self.note_traffic(&command, applied);
                 self.note_watch(&command);
@@ -220,6 +290,22 @@ impl History {
         ));
         checked?;
         Ok(outcome.ok())
+    }
+
+    /// Notes what an applied command means for the machines and for the rest of the history.
+    fn remember(&mut self, command: &Command, applied: &Applied) {
+        self.kinds.insert(kind_of(&command.action));
+        if applied.outcome.replayed {
+            return;
+        }
+        self.ledger.applied(&self.world.tables, &mut self.agents, &command.action, applied);
+        for change in &applied.changes {
+            if let Change::Release(release) = change
+                && self.is_settling
+            {
+                self.fixes.insert(release.id.clone());
+            }
+        }
     }
 
     /// The last commands with their outcomes, one on each line. Long lines are truncated, unless
@@ -274,6 +360,34 @@ impl History {
         self.propose(command)
     }
 
+    /// Proposes a person's command, and counts `happening` if it is applied. Where instances write
+    /// database files, the person sometimes accepts their loss.
+    fn attempt(&mut self, happening: &'static str, action: impl Into<Action>) -> Step {
+        let has_consent = self.has(Feature::StrayFiles) && self.random.chance(50);
+        let before = self.applied;
+        self.person(Action::with_data_loss(action.into(), has_consent))?;
+        if self.applied > before {
+            self.note(happening);
+        }
+        Ok(())
+    }
+
+    /// Proposes a command in the name of an agent.
+    fn agent_says(
+        &mut self,
+        agent: usize,
+        action: impl Into<Action>,
+    ) -> Result<Option<Applied>, String> {
+        let mut command = self.command(action);
+        command.principal = Principal::new(Role::Agent, self.agents[agent].name.as_str());
+        self.propose(command)
+    }
+
+    /// The time by the leader's wall clock.
+    fn wall_time(&self) -> Timestamp {
+        self.servers[self.leader].wall(self.world.now)
+    }
+
     /// Proposes a command of the leader. Some arrive only after the leader was deposed.
     fn lead(&mut self, action: impl Into<Action>) -> Step {
         let mut command = self.command(action);
@@ -294,13 +408,8 @@ impl History {
         self.propose(command)
     }
 
-    pub fn behavior(release: &ReleaseId) -> Behavior {
-        match (release.number + release.pipeline.as_str().len() as u64) * 7 % 11 {
-            0 | 3 => Behavior::Bad(1),
-            5 => Behavior::Bad(3),
-            8 => Behavior::Slow,
-            _ => Behavior::Good,
-        }
+    pub fn behavior(&self, release: &ReleaseId) -> Behavior {
+        behavior(&self.fixes, release)
     }
 
     /// Whether the command comes from a deposed leader.
@@ -310,5 +419,25 @@ impl History {
 
     pub fn target_name(number: u32) -> TargetName {
         name(&format!("web-{number}"))
+    }
+
+    fn gateway_id(place: usize) -> GatewayId {
+        GatewayId(format!("gateway-{place}"))
+    }
+}
+
+/// How the instances of `release` behave. Releases other than `fixes` have their fate in their
+/// number. An accessory rarely fails, since its application could otherwise never start.
+fn behavior(fixes: &BTreeSet<ReleaseId>, release: &ReleaseId) -> Behavior {
+    if fixes.contains(release) {
+        return Behavior::Good;
+    }
+    match (release.number + release.pipeline.as_str().len() as u64) * 7 % 11 {
+        0 => Behavior::Bad(1),
+        _ if release.pipeline.is_accessory() => Behavior::Good,
+        3 => Behavior::Bad(1),
+        5 => Behavior::Bad(3),
+        8 => Behavior::Slow,
+        _ => Behavior::Good,
     }
 }

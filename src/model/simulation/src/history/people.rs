@@ -4,11 +4,11 @@ use swell_records::{
     build::BuildAction,
     fleet::{EnvironmentAction, FleetAction},
     release::{ArtifactAction, Release, release_key},
-    rollout::{Purpose, RolloutAction},
+    rollout::{Deployment, Purpose, RolloutAction},
 };
 use swell_rules::release::retention::expired_artifacts;
 use swell_values::{
-    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId},
+    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, TargetName},
     testing::name,
 };
 
@@ -20,11 +20,11 @@ use crate::{agent::Agent, state};
 
 impl History {
     /// Draws a pipeline and an environment, usually one that is usual for the pipeline.
-    fn draw_place(&mut self) -> (EnvironmentName, PipelineName) {
+    pub(super) fn draw_place(&mut self) -> (EnvironmentName, PipelineName) {
         if self.random.chance(35)
             && let Some(open) = self.random.pick(&self.open_rollouts())
         {
-            return (open.environment.clone(), open.pipeline.clone());
+            return (open.environment.clone(), open.pipeline.owner());
         }
 
         let pipeline = self.random.pick(&self.pipelines).unwrap().clone();
@@ -41,8 +41,18 @@ impl History {
         (environment, pipeline)
     }
 
-    fn draw_release(&mut self, pipeline: &PipelineName) -> Option<ReleaseId> {
-        let known = &self.releases[pipeline];
+    pub(super) fn draw_target(&mut self) -> TargetName {
+        Self::target_name(self.random.below(self.agents.len()) as u32)
+    }
+
+    /// Draws a deployment that is in use. It may be an accessory.
+    pub(super) fn draw_deployment(&mut self) -> Option<Deployment> {
+        let in_use = Vec::from_iter(state::deployments_in_use(&self.world.tables));
+        self.random.pick(&in_use).map(|deployment| Deployment::clone(deployment))
+    }
+
+    pub(super) fn draw_release(&mut self, pipeline: &PipelineName) -> Option<ReleaseId> {
+        let known = self.releases.get(pipeline)?;
         if self.random.chance(60) {
             known.last().cloned()
         } else {
@@ -59,7 +69,7 @@ impl History {
         let why = "because".to_owned();
         let (environment, pipeline) = self.draw_place();
         let release = self.draw_release(&pipeline);
-        let target = Self::target_name(self.random.below(self.agents.len()) as u32);
+        let target = self.draw_target();
 
         match (self.random.below(46), rollout, release) {
             (0..=11, _, Some(release)) => self.start(environment, release, Purpose::Deploy),
@@ -114,7 +124,9 @@ impl History {
         release: ReleaseId,
         purpose: Purpose,
     ) -> Step {
-        self.person(state::start(environment, release, purpose))?;
+        let consent = self.draw_consent();
+        let start = state::start_with(environment, release, purpose, consent);
+        self.attempt("rollout asked for", start)?;
         self.begin_planned()
     }
 
@@ -168,7 +180,10 @@ impl History {
         let digests = expired_artifacts(&self.world.tables, self.world.now, 3).unwrap();
         self.lead(ArtifactAction::Delete { digests })?;
         let Some(release) = release else { return Ok(()) };
-        let digests = vec![self.world.get::<Release>(release_key(&release)).artifact];
+        let Some(release) = self.world.tables.find::<Release>(&release_key(&release)) else {
+            return Ok(());
+        };
+        let digests = vec![release.artifact];
         self.person(ArtifactAction::Delete { digests }).map(drop)
     }
 

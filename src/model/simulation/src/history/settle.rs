@@ -15,6 +15,7 @@ impl History {
     /// assigned release.
     pub(super) fn settle(&mut self) -> Step {
         self.faults = false;
+        self.is_settling = true;
         self.in_flight.clear();
         for server in &mut self.servers {
             server.wall_offset = 0;
@@ -24,6 +25,8 @@ impl History {
             self.person(EnvironmentAction::Unfreeze { name: environment })?;
         }
 
+        self.remove_windows()?;
+        self.end_alarms()?;
         self.everyone_connects()?;
         for index in self.cordoned() {
             let target = state::targets(&self.world.tables)
@@ -58,6 +61,9 @@ impl History {
             if open.is_empty()
                 && state::open_builds(&self.world.tables).is_empty()
                 && !has_stragglers
+                && state::deployments(&self.world.tables)
+                    .iter()
+                    .all(|it| it.open_restart().is_none() && !it.is_rotation_due())
             {
                 break;
             }
@@ -66,7 +72,11 @@ impl History {
             if round % 20 == 19 {
                 for rollout in &open {
                     let waits = self.waits.get(&rollout.id);
-                    if rollout.paused.is_some() || waits.is_some_and(WaitReason::needs_person) {
+                    if rollout.paused.is_some()
+                        || waits.is_some_and(|it| {
+                            it.needs_person() || matches!(it, WaitReason::Blocked(_))
+                        })
+                    {
                         self.person(RolloutAction::Abort {
                             rollout: rollout.id,
                             why: Some("it waits for me".into()),
@@ -92,16 +102,25 @@ impl History {
             self.stop_warm_releases()?;
         }
         for _ in 0..40 {
-            self.fleet()?;
-            self.route_all()?;
+            self.calm_round()?;
         }
         self.reports_are_known()?;
         self.converged()
     }
 
+    /// Gives the agents, the gateways and the leader one turn each, and lets five seconds pass.
+    pub(super) fn calm_round(&mut self) -> Step {
+        self.fleet()?;
+        self.route_all()?;
+        self.leader_step()?;
+        self.world.now.0 += 5000;
+        Ok(())
+    }
+
     fn everyone_connects(&mut self) -> Step {
         for agent in 0..self.agents.len() {
             self.agents[agent].is_off = false;
+            self.agents[agent].is_cut_off = false;
             if self.agents[agent].session.is_none() {
                 self.connect(agent, agent % 3)?;
             }
@@ -156,14 +175,14 @@ impl History {
                 .filter(|agent| agent.target.is_some_and(|target| members.contains(target)))
             {
                 let workload = agent.workloads.get(&deployment.id());
-                let assigned = workload.and_then(|workload| workload.assigned.clone());
+                let assigned = workload.and_then(|workload| workload.assigned().cloned());
                 let is_retained = |(_, targets): &&(Option<ReleaseId>, RoaringBitmap)| {
                     agent.target.is_some_and(|target| targets.contains(target))
                 };
                 let retained =
                     deployment.retained.iter().find(is_retained).map(|(release, _)| release);
                 let wanted = retained.unwrap_or(&deployment.stable);
-                if assigned != *wanted && deployment.is_in_use() {
+                if assigned != *wanted && deployment.is_in_use() && !deployment.is_detached() {
                     return Err(format!(
                         "liveness: web-{} is assigned {assigned:?} of {place}, not {wanted:?}",
                         agent.number
@@ -172,8 +191,12 @@ impl History {
 
                 let is_bad = assigned
                     .as_ref()
-                    .is_some_and(|release| matches!(Self::behavior(release), Behavior::Bad(_)));
-                if workload.is_some_and(|workload| !workload.has_converged()) && !is_bad {
+                    .is_some_and(|release| matches!(self.behavior(release), Behavior::Bad(_)));
+                if workload.is_some_and(|workload| !workload.has_converged())
+                    && !is_bad
+                    && workload.is_some_and(|it| it.refused.is_none())
+                    && !deployment.is_detached()
+                {
                     return Err(format!(
                         "liveness: web-{} does not come to run {assigned:?}: {workload:?}",
                         agent.number

@@ -1,16 +1,16 @@
 //! The cluster that a history begins with.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     rc::Rc,
-    sync::LazyLock,
 };
 
-use swell_pipeline_file::PipelineFile;
 use swell_records::{
     build::Resources,
     fleet::{EnvironmentAction, FleetAction, PolicyLimits, TargetInfo, chunk::CHUNK_TARGETS},
     pipeline::{PipelineAction, Retention, Source},
+    rollout::Purpose,
+    team::Team,
 };
 use swell_rules::testing::{World, info};
 use swell_values::{
@@ -19,10 +19,11 @@ use swell_values::{
     units::{Amount, ByteSize, Millis},
 };
 
-use super::History;
+use super::{History, Step, files::DISKS, settings::set_secret};
 use crate::{
     agent::{Agent, Session},
     asleep::Asleep,
+    features::{Feature, Features},
     gateway::Gateway,
     invariants::Checks,
     plant::Plant,
@@ -48,69 +49,13 @@ const CHUNK_SIZES: [u32; 7] = [1, 2, 4, CHUNK_TARGETS, CHUNK_TARGETS, CHUNK_TARG
 /// The roles by which environments select targets. No environment selects the last role.
 pub const ROLES: [&str; 3] = ["web", "staging", "none"];
 
-/// Kinds of releases: how instances start, further ports, and the `[deploy]` section.
-const KINDS: [(&str, &str, &str); 10] = [
-    ("beside", "", r#"waves = [1, "50%", "100%"]"#),
-    (
-        "beside",
-        "",
-        "waves = [1, '100%']\ntraffic = ['10%', '100%']\norder = 'region'\nmax_failures = 1\nkeep_warm = '1m'",
-    ),
-    (
-        "beside",
-        "",
-        "waves = ['100%']\nanalysis.inconclusive = 'pause'\nkeep_warm = '0s'\ngates = [{ http = '/deep' }, { prometheus = 'up', above = 0 }]",
-    ),
-    (
-        "beside",
-        "",
-        "strategy = 'rolling'\nmax_unavailable = 2\ngates = [{ prometheus = 'up', above = 0, on_failure = 'pause' }]",
-    ),
-    ("beside", "", "strategy = \"rolling\"\nmax_unavailable = \"30%\"\nauto = [\"main\"]"),
-    ("beside", "", "waves = [1, \"100%\"]\nirreversible = true\nbake = \"20s\""),
-    ("beside", ", admin = \"auto\"", "strategy = \"blue-green\"\nkeep_warm = \"2m\""),
-    ("in-place", "", "strategy = \"rolling\"\nmax_unavailable = 2\nspread = \"zone\""),
-    ("in-place", "", "waves = [2, \"100%\"]\nmax_unavailable = 2\nmax_failures = 1"),
-    ("in-place", "", "waves = [1, \"50%\", \"100%\"]\nspread = \"zone\"\norder = \"region\""),
-];
-
-/// Index of the first kind of release that starts in place.
-const IN_PLACE: usize = 7;
-
-/// The pipeline file of each kind.
-static FILES: LazyLock<Vec<PipelineFile>> = LazyLock::new(|| (0..KINDS.len()).map(file).collect());
-
-fn file(kind: usize) -> PipelineFile {
-    let (start, ports, deploy) = KINDS[kind];
-    let bake =
-        if deploy.contains("bake") || deploy.contains("rolling") { "" } else { "bake = \"15s\"" };
-    let sections = ["production", "staging", "edge"].map(|environment| {
-        let auto = if environment == "edge" {
-            deploy.replace("auto = [\"main\"]", "")
-        } else {
-            deploy.to_owned()
-        };
-        format!("[deploy.{environment}]\n{auto}\n{bake}\n")
-    });
-
-    let text = format!(
-        "[build]\nrun = \"make\"\n[package]\nrun = \"make install\"\n[service.web]\ncommand = [\"bin/web\"]\nstart = \"{start}\"\n\
-         ports = {{ http = \"auto\"{ports} }}\nhealth = {{ port = \"http\", http = \"/healthz\" }}\n{}",
-        sections.concat()
-    );
-    PipelineFile::parse(&text).unwrap_or_else(|error| panic!("{text}: {error:?}"))
-}
-
-/// Draws the pipeline file of a release that starts beside its predecessor.
-pub fn beside_file(random: &mut Random) -> PipelineFile {
-    FILES[random.below(IN_PLACE)].clone()
-}
-
 /// Properties of a target with `role`.
 pub fn described(number: u32, role: &str) -> TargetInfo {
     let tier = if number.is_multiple_of(2) { "gold" } else { "plain" };
     let region = if number % 4 < 2 { "eu" } else { "us" };
-    let labels = BTreeMap::from([("role".into(), role.into()), ("tier".into(), tier.into())]);
+    let disk = DISKS[number as usize / 3 % 2];
+    let labels = [("role", role), ("tier", tier), ("disk", disk)];
+    let labels = labels.into_iter().map(|(label, value)| (label.into(), value.into())).collect();
     TargetInfo { labels, region: region.into(), ..info(number) }
 }
 
@@ -130,6 +75,14 @@ impl History {
     }
 
     pub fn new(seed: u64, plant: Option<Plant>) -> Self {
+        let features = match plant {
+            Some(plant) => Features::of(plant.features()),
+            None => Features::draw(&mut Random(!seed)),
+        };
+        Self::with_features(seed, plant, features)
+    }
+
+    pub fn with_features(seed: u64, plant: Option<Plant>, features: Features) -> Self {
         let mut random = Random(seed);
         let mut world = World::new();
         let is_in_place = plant.is_some_and(Plant::needs_long_histories);
@@ -171,6 +124,14 @@ impl History {
         for runner in ["r1", "r2"] {
             let resources = Resources { cpu_millis: 4000, memory: ByteSize(8 << 30) };
             world.ok(FleetAction::RegisterRunner { name: name(runner), info: resources.into() });
+        }
+
+        if features.has(Feature::Secrets) {
+            world.ok(set_secret(&pipelines));
+        }
+        if features.has(Feature::Images) {
+            // With a second team, the sources of a team decide which images it may use.
+            world.put(&Team::new(name("pay")));
         }
 
         let are_apart = seed % 5 < 2 && !is_in_place;
@@ -215,6 +176,16 @@ impl History {
             checks,
             plant,
             applied: 0,
+            kinds: BTreeSet::new(),
+            ledger: Default::default(),
+            unhealthy: BTreeMap::new(),
+            batch_clocks: BTreeMap::new(),
+            leads_since: world.now,
+            images: Default::default(),
+            backup: None,
+            generation: 0,
+            is_settling: false,
+            fixes: BTreeSet::new(),
             rejected: BTreeMap::new(),
             happened: BTreeMap::new(),
             trace: VecDeque::new(),
@@ -236,7 +207,13 @@ impl History {
             losses: [5, 5, LOSSES_OFTEN][seed as usize % 3],
             absence: [5, 5, 5, 60][seed as usize % 4],
             begins_watched: plant.map_or(seed % 7 == 6, |plant| plant.notice() == "watch:"),
-            begins_deployed: plant.map_or(seed % 11 < 5, Plant::needs_a_split),
+            begins_deployed: match plant {
+                Some(plant) => plant.needs_a_split() || features.count() > 0,
+                None => seed % 11 < if features.count() > 0 { 9 } else { 5 },
+            },
+            data_grows: seed % 13 < 4,
+            migrations_are_idempotent: seed % 17 < 4,
+            features,
             world,
             random,
         };
@@ -250,13 +227,45 @@ impl History {
         history
     }
 
-    /// Draws the pipeline file of a release. Most files start their service in the way that is
-    /// usual for the pipeline.
-    pub fn draw_file(&mut self, pipeline: &PipelineName) -> PipelineFile {
-        let is_usual = self.random.chance(85);
-        let in_place = (pipeline.as_str() == "stock") == is_usual;
-        let kinds = if in_place { IN_PLACE..KINDS.len() } else { 0..IN_PLACE };
-        let kind = kinds.start + self.random.below(kinds.len());
-        FILES[kind].clone()
+    /// Takes the steps before the faults begin. Many histories begin with something to lose: a
+    /// stable release, its data, a backup, and the rollout of a second release at a random point.
+    pub(super) fn begin(&mut self) -> Step {
+        self.faults = false;
+        if self.has(Feature::Images) {
+            self.provide_base_image()?;
+        }
+        if self.begins_deployed || self.begins_watched {
+            let shop = name("shop");
+            if self.has(Feature::Data) {
+                self.deploy_calmly(&name("stock"), usize::MAX)?;
+            }
+            self.deploy_calmly(&shop, usize::MAX)?;
+            if self.has(Feature::Restore) {
+                self.back_up()?;
+            }
+            let rounds = if self.begins_watched { usize::MAX } else { self.random.below(24) };
+            self.deploy_calmly(&shop, rounds)?;
+        }
+
+        self.faults = true;
+        if self.begins_watched {
+            for _ in 0..4 {
+                self.run_watches()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deploys a new release to production, and gives its rollout at most `rounds`.
+    fn deploy_calmly(&mut self, pipeline: &PipelineName, rounds: usize) -> Step {
+        let Some(release) = self.push_quietly(pipeline)? else { return Ok(()) };
+        self.start(name("production"), release, Purpose::Deploy)?;
+        for _ in 0..rounds.min(60) {
+            if self.open_rollouts().is_empty() {
+                break;
+            }
+            self.calm_round()?;
+        }
+        Ok(())
     }
 }

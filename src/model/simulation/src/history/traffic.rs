@@ -1,5 +1,4 @@
-//! Split traffic: the leader's checks and their verdicts, the end of warm times, and histories that
-//! begin with a release to compare with.
+//! Split traffic: the leader's checks and their verdicts, and the end of warm times.
 
 use swell_analysis::{Arm, Outcome, Recorder, Totals, User, Weight};
 use swell_records::{
@@ -21,15 +20,10 @@ use swell_rules::{
     },
     testing::evidence,
 };
-use swell_values::{
-    ids::{GatewayId, PipelineName},
-    service::ServiceKey,
-    testing::name,
-    units::Millis,
-};
+use swell_values::{ids::GatewayId, service::ServiceKey, testing::name, units::Millis};
 use swell_wire::routing::traffic::{TrialKey, TrialReport, TrialTraffic};
 
-use super::{History, Step, setup};
+use super::{History, Step};
 use crate::state;
 
 /// Number of users of each release in a gateway's report. It is enough for the judge to reach a
@@ -47,37 +41,6 @@ enum Measured {
 }
 
 impl History {
-    /// Deploys a release without faults, and takes the rollout of a second one to a random point,
-    /// at which the faults begin.
-    pub(super) fn begin_with_two_releases(&mut self) -> Step {
-        self.faults = false;
-        let pipeline: PipelineName = name("shop");
-        let second = if self.begins_watched { usize::MAX } else { self.random.below(24) };
-        for most_rounds in [usize::MAX, second] {
-            let file = setup::beside_file(&mut self.random);
-            self.next_commit += 1;
-            self.import(&pipeline, self.next_commit, "refs/heads/next", file)?;
-            let Some(release) = self.releases[&pipeline].last().cloned() else { continue };
-            self.start(name("production"), release, Purpose::Deploy)?;
-            for _ in 0..most_rounds.min(60) {
-                if self.open_rollouts().is_empty() {
-                    break;
-                }
-                self.fleet()?;
-                self.route_all()?;
-                self.leader_step()?;
-                self.world.now.0 += 5000;
-            }
-        }
-        self.faults = true;
-        if self.begins_watched {
-            for _ in 0..4 {
-                self.run_watches()?;
-            }
-        }
-        Ok(())
-    }
-
     /// Lets the leader take readings for each rollout that has checks, and propose what follows
     /// from them.
     pub(super) fn run_checks(&mut self) -> Step {
@@ -186,7 +149,8 @@ impl History {
         }
 
         let is_shifted = has(EventKind::RolloutTrafficShifted);
-        if let Action::Rollout(RolloutAction::Create { environment, release, .. }) = &command.action
+        if let Action::Rollout(RolloutAction::Create { environment, release, .. }) =
+            command.action.plain()
             && is_shifted
         {
             let deployment =

@@ -30,7 +30,7 @@ use crate::{history::History, state};
 pub(super) type Place = (EnvironmentName, PipelineName);
 
 /// The targets of an environment that a pipeline's rollouts have made unavailable.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Disturbance {
     /// The last step that assigned a target its release.
     steps: BTreeMap<u32, AssignedBy>,

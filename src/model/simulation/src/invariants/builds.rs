@@ -87,14 +87,13 @@ impl Checks {
 /// Invariant 1: no pipeline runs more builds than its concurrency allows.
 fn concurrency(history: &History) -> Check {
     let open = state::open_builds(&history.world.tables);
-    for name in &history.pipelines {
+    for Pipeline { name, concurrency: most, .. } in history.world.tables.records() {
         let of_pipeline = open.iter().filter(|build| build.pipeline == *name);
         let at_work = of_pipeline
             .flat_map(|build| &build.attempts)
             .filter(|attempt| attempt.end.is_none())
             .count();
-        let most = history.world.tables.find::<Pipeline>(&key(name.as_str())).unwrap().concurrency;
-        if at_work > most as usize {
+        if at_work > *most as usize {
             return Err(format!("1: {at_work} builds of {name} are at work, and {most} may be"));
         }
     }

@@ -111,7 +111,7 @@ impl Checks {
             .find::<Observation>(&observation_key(deployment, target))
             .map(|known| &known.report);
         let said = self.said.get(&(deployment.clone(), target)).map(|(_, report)| report);
-        if known == said {
+        if known == said || !state::keeps_reports(&history.world.tables, deployment) {
             return Ok(());
         }
         Err(format!("reports: target {target} said {said:?} last, and state knows {known:?}"))
@@ -162,7 +162,10 @@ impl Checks {
             );
             if let Subject::Target(name) = &event.subject {
                 self.affected.extend(state::target_number(&history.world.tables, name));
-            } else if affects_all || event.kind.is_rollout_transition() {
+            } else if affects_all
+                || event.kind.is_rollout_transition()
+                || event.kind.as_str().starts_with("environment.")
+            {
                 self.affected.extend(
                     state::targets(&history.world.tables).into_iter().map(|target| target.index),
                 );
@@ -205,7 +208,10 @@ impl Checks {
     /// instances are lost.
     pub fn route_table(&self, history: &History, table: &RouteTable) -> Check {
         for deployment in state::deployments_in_use(&history.world.tables) {
-            self.routes(history, deployment, table)?;
+            // Gateways keep their own routes for a detached deployment, which `projections` tests.
+            if !deployment.is_detached() && !deployment.pipeline.is_accessory() {
+                self.routes(history, deployment, table)?;
+            }
         }
         Ok(())
     }
@@ -222,7 +228,7 @@ impl Checks {
                 }
                 state => state == InstanceState::Serving,
             };
-            instances.filter(answers).count()
+            instances.filter(|instance| instance.service.as_str() == "web").filter(answers).count()
         };
 
         let serving: RoaringBitmap = history

@@ -10,6 +10,7 @@ mod builds;
 mod fleet;
 mod releases;
 mod rollouts;
+mod services;
 mod time;
 mod traffic;
 mod watch;
@@ -23,6 +24,7 @@ use swell_records::{
     fleet::observation::{Report, ReportOrigin},
     rejection::Rejection,
     release::Release,
+    restore::RestoreAction,
     rollout::RolloutAction,
 };
 use swell_rules::{context::Applied, testing::World};
@@ -48,7 +50,7 @@ const DESIRED_EVERY: usize = 8;
 
 type Check = Result<(), String>;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Checks {
     /// State of each build and rollout, according to their events.
     states: BTreeMap<Subject, String>,
@@ -94,6 +96,8 @@ pub struct Checks {
     /// Releases that were rolled back in an environment and not cleared since.
     bad: BTreeSet<(EnvironmentName, ReleaseId)>,
     releases: BTreeMap<ReleaseId, Release>,
+    /// The release of each accessory that is at rest, until a person gives it a command.
+    accessories: BTreeMap<DeploymentId, ReleaseId>,
     /// Desired state of each target.
     desired: BTreeMap<u32, BTreeMap<DeploymentId, DesiredRelease>>,
     /// Targets whose desired state an event may have changed since the last comparison.
@@ -132,6 +136,7 @@ impl Checks {
             {
                 Err(format!("3: a stale command was refused for another reason: {rejection}"))
             }
+            _ if rejection.code() == "data_at_risk" => self.data_at_risk_has_a_cause(command),
             _ => Ok(()),
         }
     }
@@ -143,11 +148,17 @@ impl Checks {
         self.commands += 1;
         self.time(history, command, applied)?;
         self.events(applied)?;
+        if command.action == Action::Restore(RestoreAction::Begin) {
+            self.forget_fleet();
+            return Ok(());
+        }
+
         self.builds(history, command, applied)?;
         self.fleet(history, command)?;
         self.rollouts(history, command, applied)?;
         self.traffic(history, command)?;
         self.watch(history, command, applied)?;
+        self.services(history, command)?;
         if matches!(command.action, Action::Artifact(_)) {
             self.needed_artifacts(history)?;
         }
@@ -161,6 +172,19 @@ impl Checks {
         } else {
             Ok(())
         }
+    }
+
+    /// Forgets what a restore takes out of the state: reports, sessions, and all open work.
+    fn forget_fleet(&mut self) {
+        self.said.clear();
+        self.present.clear();
+        self.disturbances.clear();
+        self.caught_up.clear();
+        self.baking.clear();
+        self.weights.clear();
+        self.withdrawn.clear();
+        self.accessories.clear();
+        self.desired.clear();
     }
 
     /// Checks all records, including those that no command has touched.

@@ -6,6 +6,7 @@ use swell_records::{
     rollout::{Deployment, FORMER_RELEASES_KEPT},
     tables::key,
 };
+use swell_rules::release::retention::unnamed_content;
 use swell_values::ids::ReleaseId;
 
 use super::{Check, Checks};
@@ -40,12 +41,19 @@ impl Checks {
             }
         }
 
-        for release in needed {
-            let artifact =
-                history.world.tables.find::<Release>(&release_key(&release)).unwrap().artifact;
-            let artifact: Artifact = history.world.get(key(artifact.hex().as_str()));
+        for id in needed {
+            let release: &Release = history.world.tables.find(&release_key(&id)).unwrap();
+            let artifact: Artifact = history.world.get(key(release.artifact.hex().as_str()));
             if artifact.deleted_at.is_some() {
-                return Err(format!("11: {release} could be needed, and its artifact is deleted"));
+                return Err(format!("11: {id} could be needed, and its artifact is deleted"));
+            }
+
+            // A sweep spares the layers too, whatever has become of their base.
+            let Some(built) = &release.file.build.pinned else { continue };
+            let mut layers = Vec::from_iter(built.image.layers.iter().map(|layer| layer.digest));
+            layers.sort_unstable();
+            if !unnamed_content(&history.world.tables, layers).unwrap().is_empty() {
+                return Err(format!("11: {id} could be needed, and a layer would be swept"));
             }
         }
         Ok(())

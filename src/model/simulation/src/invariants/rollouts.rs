@@ -58,7 +58,7 @@ impl Checks {
         }
 
         if let Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) =
-            &command.action
+            command.action.plain()
         {
             self.caught_up.remove(&(name.clone(), pipeline.clone()));
         }
@@ -411,7 +411,7 @@ fn steps_passed_their_checks(rollout: &Rollout) -> Check {
 /// follows no release.
 fn runs(history: &History, rollout: &Rollout, target: u32) -> Option<ReleaseId> {
     let agent = history.agents.iter().find(|agent| agent.target == Some(target))?;
-    agent.workloads.get(&rollout.deployment_id())?.assigned.clone()
+    agent.workloads.get(&rollout.deployment_id())?.assigned().cloned()
 }
 
 /// Invariant 4: starting a `rollback` changes none of the targets that the `preempted` rollout had

@@ -1,0 +1,196 @@
+//! What has really happened on the machines, for the invariants that state cannot show. Unlike
+//! state, the ledger does not go back when the cluster is restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swell_records::{
+    change::Change,
+    command::Action,
+    placement::{DataMove, MovedData, PlacementAction},
+    release::{Release, release_key},
+    restore::{Consent, MigrationChoice},
+    rollout::{Deployment, RolloutAction},
+    tables::{MemoryTables, key},
+    task::{Decision, TaskAction, TaskRun, TaskState},
+};
+use swell_rules::context::Applied;
+use swell_values::ids::{BuildId, DeploymentId, EnvironmentName, ReleaseId, TaskId};
+
+use crate::{agent::Agent, state};
+
+type Check = Result<(), String>;
+
+/// The machines that hold the data of one deployment, by the numbers of their agents.
+#[derive(Debug, Default)]
+pub struct Homes {
+    /// The machines on which the service has run, or to which a person has moved it.
+    pub present: BTreeSet<u32>,
+    /// The machines from which a person has moved it, each with the log index of the move.
+    pub former: BTreeMap<u32, u64>,
+    /// Number of times that a person has accepted a start without the data.
+    empty_starts: usize,
+}
+
+/// How often the migration of one build has started in an environment.
+#[derive(Default)]
+struct Starts {
+    started: usize,
+    /// The runs that are known to have failed. Deploying again after that asks for another run.
+    failed: BTreeSet<TaskId>,
+    /// Number of times that a person has asked for another run.
+    retries: usize,
+}
+
+#[derive(Default)]
+pub struct Ledger {
+    pub homes: BTreeMap<DeploymentId, Homes>,
+    migrations: BTreeMap<(EnvironmentName, BuildId), Starts>,
+}
+
+impl Ledger {
+    /// Notes what people have allowed with an applied command. For a move, also does their part on
+    /// the disk of the new target.
+    pub fn applied(
+        &mut self,
+        tables: &MemoryTables,
+        agents: &mut [Agent],
+        action: &Action,
+        applied: &Applied,
+    ) {
+        match action.plain() {
+            Action::Placement(PlacementAction::Move(request)) => {
+                self.moved(tables, agents, request, applied.outcome.index);
+            }
+            Action::Task(TaskAction::Resolve { id, decision: Decision::Retry, .. }) => {
+                let run: &TaskRun = tables.find(&key(id.0)).unwrap();
+                self.starts(tables, &run.environment, &run.release).retries += 1;
+            }
+            Action::Rollout(RolloutAction::Create { environment, release, options, .. }) => {
+                let consent = options.consent.unwrap_or_default();
+                self.consented(DeploymentId::new(&release.pipeline, environment), consent);
+                if consent.migration == Some(MigrationChoice::Run) {
+                    self.starts(tables, environment, release).retries += 1;
+                }
+            }
+            Action::Rollout(RolloutAction::ApplyAccessory(request)) => {
+                let DeploymentId { pipeline, environment } = &request.deployment;
+                let accessory = pipeline.with_accessory(&request.accessory).unwrap();
+                self.consented(DeploymentId::new(&accessory, environment), request.consent);
+            }
+            _ => {}
+        }
+
+        for change in &applied.changes {
+            if let Change::TaskRun(run) = change
+                && run.is_migration()
+                && run.state == TaskState::Failed
+            {
+                self.starts(tables, &run.environment, &run.release).failed.insert(run.id);
+            }
+        }
+    }
+
+    fn consented(&mut self, deployment: DeploymentId, consent: Consent) {
+        if consent.allows_empty_data {
+            self.homes.entry(deployment).or_default().empty_starts += 1;
+        }
+    }
+
+    fn moved(
+        &mut self,
+        tables: &MemoryTables,
+        agents: &mut [Agent],
+        request: &DataMove,
+        index: u64,
+    ) {
+        let deployment = Deployment::load(tables, &request.deployment).unwrap();
+        let bound = deployment.placement.data[&request.service].targets();
+        let homes = self.homes.entry(request.deployment.clone()).or_default();
+        for agent in agents {
+            if agent.name == request.to {
+                let directory = agent.disk.entry(request.deployment.clone()).or_default();
+                directory.has_rows = request.data == MovedData::Copied;
+                homes.present.insert(agent.number);
+                homes.former.remove(&agent.number);
+            } else if !agent.target.is_some_and(|target| bound.contains(target))
+                && homes.present.remove(&agent.number)
+            {
+                homes.former.insert(agent.number, index);
+            }
+        }
+    }
+
+    /// Invariant 16: data appears on a further machine only because somebody asked for more
+    /// instances, moved one there, or accepted an empty start. `wanted` is the most instances that
+    /// anybody may have asked for.
+    pub fn data_opened(&mut self, agent: &Agent, id: &DeploymentId, wanted: usize) -> Check {
+        let homes = self.homes.entry(id.clone()).or_default();
+        let follows = agent.desired.as_ref().map_or(0, |desired| desired.state_version.index);
+        if homes.former.get(&agent.number).is_some_and(|moved| follows < *moved) {
+            // The machine cannot know of the move yet.
+            return Ok(());
+        }
+
+        homes.former.remove(&agent.number);
+        homes.present.insert(agent.number);
+        let with_data = agent.instances_of(id).iter().filter(|instance| instance.has_data);
+        if with_data.count() > 1 || homes.present.len() > wanted.saturating_add(homes.empty_starts)
+        {
+            return Err(format!("16: {id} starts on {}, and has {homes:?}", agent.name));
+        }
+        Ok(())
+    }
+
+    /// Invariant 13: a task runs only after it is committed as started, and a migration runs again
+    /// only if a person or its file allows that.
+    pub fn task_launched(&mut self, tables: &MemoryTables, run: &TaskRun) -> Check {
+        if run.state == TaskState::Queued {
+            return Err(format!("13: {} runs without being committed as started", run.id));
+        }
+        if !run.is_migration() {
+            return Ok(());
+        }
+
+        let starts = self.starts(tables, &run.environment, &run.release);
+        starts.started += 1;
+        if starts.started > 1 + starts.failed.len() + starts.retries && !run.settings.idempotent {
+            return Err(format!("13: the migration of {} ran twice", run.release));
+        }
+        Ok(())
+    }
+
+    fn starts(
+        &mut self,
+        tables: &MemoryTables,
+        environment: &EnvironmentName,
+        release: &ReleaseId,
+    ) -> &mut Starts {
+        let build = tables.find::<Release>(&release_key(release)).map_or(BuildId(0), |it| it.build);
+        self.migrations.entry((environment.clone(), build)).or_default()
+    }
+
+    /// Forgets what a cluster that is restored to `tables` cannot find out: the migrations of
+    /// builds whose numbers it will use again, and data that no instance uses, on machines to which
+    /// it does not bind that data.
+    pub fn restored(&mut self, tables: &MemoryTables, agents: &[Agent]) {
+        let next_build = state::cluster(tables).next_build;
+        self.migrations.retain(|(_, build), _| build.0 < next_build);
+
+        for (id, homes) in &mut self.homes {
+            let deployment = Deployment::load(tables, id).unwrap();
+            let is_bound = |agent: &Agent| {
+                let target = state::target_number(tables, &agent.name);
+                let mut all = deployment.placement.data.values();
+                target.is_some_and(|target| all.any(|data| data.targets().contains(target)))
+            };
+            homes.present.retain(|number| is_bound(&agents[*number as usize]));
+            homes.former.clear();
+        }
+    }
+
+    /// Follows the rename of a pipeline.
+    pub fn rename_homes(&mut self, renamed: impl Fn(&DeploymentId) -> DeploymentId) {
+        let homes = std::mem::take(&mut self.homes);
+        self.homes = homes.into_iter().map(|(id, homes)| (renamed(&id), homes)).collect();
+    }
+}
