@@ -41,9 +41,11 @@ pub enum Feature {
     Sites,
     /// People rename and remove pipelines, environments and targets.
     Renames,
+    /// Releases that are too large, or that together are larger than a frame.
+    LargeReleases,
 }
 
-const ALL: [Feature; 14] = [
+const ALL: [Feature; 15] = [
     Feature::Placement,
     Feature::Data,
     Feature::Accessory,
@@ -58,6 +60,7 @@ const ALL: [Feature; 14] = [
     Feature::Restore,
     Feature::Sites,
     Feature::Renames,
+    Feature::LargeReleases,
 ];
 
 /// Chances that a history has a feature, in percent. Each history draws one of them.

@@ -57,7 +57,7 @@ impl Ledger {
         action: &Action,
         applied: &Applied,
     ) {
-        match action.plain() {
+        match action {
             Action::Placement(PlacementAction::Move(request)) => {
                 self.moved(tables, agents, request, applied.outcome.index);
             }
@@ -73,9 +73,7 @@ impl Ledger {
                 }
             }
             Action::Rollout(RolloutAction::ApplyAccessory(request)) => {
-                let DeploymentId { pipeline, environment } = &request.deployment;
-                let accessory = pipeline.with_accessory(&request.accessory).unwrap();
-                self.consented(DeploymentId::new(&accessory, environment), request.consent);
+                self.consented(state::accessory_of(request), request.consent);
             }
             _ => {}
         }

@@ -59,6 +59,7 @@ mod random;
 mod server;
 mod snapshot;
 mod state;
+mod trace;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -141,6 +142,7 @@ fn threads() -> usize {
 fn outcome(history: &mut History, length: usize) -> Result<(), String> {
     catch_unwind(AssertUnwindSafe(|| history.run(length)))
         .unwrap_or_else(|_| Err("it panicked".to_owned()))
+        .map_err(|why| trace::shorten(&why))
 }
 
 /// Runs histories on every processor, until [`FAILURES_MAX`] have failed. Prints failures and
@@ -186,15 +188,15 @@ fn run(first: u64, count: u64) -> Seen {
 
 /// Finds the shortest failing history for `seed`, and describes it with its last commands.
 fn shrunk(seed: u64) -> String {
-    let lengths = (1..=12).map(|step| commands(seed) * step / 12);
+    let lengths = (1..=4).map(|step| commands(seed) * step / 4);
     for length in lengths {
         let mut history = History::new(seed, None);
-        history.trace_max = number("TRACE").map_or(history.trace_max, |commands| commands as usize);
+        history.trace.length = number("TRACE").map_or(history.trace.length, |count| count as usize);
         if let Err(why) = outcome(&mut history, length) {
             return format!(
                 "after {} commands, faults for {length}: {why}\n{}",
                 history.applied,
-                history.last_commands()
+                history.trace.lines()
             );
         }
     }

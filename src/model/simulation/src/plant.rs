@@ -134,6 +134,14 @@ impl Plant {
         Plant::Removed(Check::ServicesCount),
         Plant::Removed(Check::Handover),
         Plant::Removed(Check::AccessoriesFirst),
+        Plant::Removed(Check::ReachesATarget),
+        Plant::Removed(Check::OldCopyFenced),
+        Plant::Removed(Check::UsersFenced),
+        Plant::Removed(Check::RemovedStaysOut),
+        Plant::Removed(Check::ReleaseSize),
+        Plant::Removed(Check::SeparateFrames),
+        Plant::Removed(Check::WayBack),
+        Plant::Removed(Check::RestoredDataFound),
     ];
 
     /// The features without which the bug cannot show.
@@ -142,7 +150,12 @@ impl Plant {
             Plant::Removed(Check::TaskStartsOnce | Check::TaskIdempotent) => &[Feature::Migrations],
             Plant::Removed(Check::DataStays) => &[Feature::Data, Feature::Placement],
             Plant::Removed(Check::ServicesCount | Check::Handover) => &[Feature::Placement],
-            Plant::Removed(Check::AccessoriesFirst) => &[Feature::Accessory],
+            Plant::Removed(Check::AccessoriesFirst | Check::OldCopyFenced | Check::UsersFenced) => {
+                &[Feature::Accessory]
+            }
+            Plant::Removed(Check::ReleaseSize | Check::SeparateFrames) => &[Feature::LargeReleases],
+            Plant::Removed(Check::WayBack) => &[Feature::Secrets],
+            Plant::Removed(Check::RestoredDataFound) => &[Feature::Accessory, Feature::Restore],
             _ => &[],
         }
     }
@@ -191,6 +204,13 @@ impl Plant {
             Plant::Removed(Check::TaskStartsOnce | Check::TaskIdempotent) => "13:",
             Plant::Removed(Check::DataStays) => "16:",
             Plant::Removed(Check::ServicesCount) => "17:",
+            Plant::Removed(Check::ReachesATarget) => "18:",
+            Plant::Removed(Check::OldCopyFenced | Check::UsersFenced | Check::RemovedStaysOut) => {
+                "19:"
+            }
+            Plant::Removed(Check::ReleaseSize | Check::SeparateFrames) => "20:",
+            Plant::Removed(Check::WayBack) => "21:",
+            Plant::Removed(Check::RestoredDataFound) => "22: a remedy starts",
             Plant::Removed(Check::Handover) => "drain:",
             Plant::Removed(Check::AccessoriesFirst) => "accessories:",
             Plant::Stuck => "liveness:",

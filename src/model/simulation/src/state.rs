@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
 use swell_records::{
+    accessory::ApplyAccessory,
     build::{Build, OpenBuild},
     cluster::Cluster,
     command::Action,
@@ -63,6 +64,12 @@ pub fn open_heads(tables: &MemoryTables) -> impl Iterator<Item = &RolloutHead> {
 /// The runs of tasks that have not ended, oldest first.
 pub fn open_runs(tables: &MemoryTables) -> Vec<TaskRun> {
     tables.records().filter_map(|open: &OpenTask| tables.find(&key(open.id.0))).cloned().collect()
+}
+
+/// The deployment of the accessory that `request` is about.
+pub fn accessory_of(request: &ApplyAccessory) -> DeploymentId {
+    let DeploymentId { pipeline, environment } = &request.deployment;
+    DeploymentId::new(&pipeline.with_accessory(&request.accessory).unwrap(), environment)
 }
 
 pub fn health(tables: &MemoryTables, deployment: &Deployment) -> HealthState {
@@ -193,7 +200,7 @@ pub fn begins(action: &RolloutAction) -> bool {
 
 /// The rollout that an action is about.
 pub fn rollout_of(action: &Action) -> Option<RolloutId> {
-    let Action::Rollout(action) = action.plain() else { return None };
+    let Action::Rollout(action) = action else { return None };
     Some(match action {
         RolloutAction::Create { .. }
         | RolloutAction::Reconfigure { .. }

@@ -32,6 +32,10 @@ impl Directory {
         true
     }
 
+    pub(super) fn is_unused(&self) -> bool {
+        self.used.is_empty()
+    }
+
     /// The directory on a new machine, to which a person has copied it.
     pub fn copied(&self) -> Self {
         Self { has_rows: self.has_rows, ..Self::default() }

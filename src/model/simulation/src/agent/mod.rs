@@ -93,7 +93,11 @@ pub struct Agent {
     pub is_off: bool,
     /// Whether the machine runs, but cannot reach the servers.
     pub is_cut_off: bool,
+    /// Whether the machine and its disk are gone for good.
+    pub is_gone: bool,
     pub role: &'static str,
+    /// Labels that take the place of those that the machine has by its number and role.
+    pub labels: BTreeMap<String, String>,
     pub workloads: BTreeMap<DeploymentId, Workload>,
     pub ports: BTreeMap<u16, PortState>,
     pub disk: BTreeMap<DeploymentId, Directory>,
@@ -120,7 +124,9 @@ impl Agent {
             desired: None,
             is_off: false,
             is_cut_off: false,
+            is_gone: false,
             role,
+            labels: BTreeMap::new(),
             workloads: BTreeMap::new(),
             ports: BTreeMap::new(),
             disk: BTreeMap::new(),
@@ -231,6 +237,7 @@ impl Agent {
                 recovers: !matches!(behavior, Behavior::Bad(_)),
                 faults,
                 hangs,
+                follows: self.desired.as_ref().map_or(0, |known| known.state_version.index),
                 taken,
                 ports: &mut self.ports,
                 directory: self.disk.entry(deployment.clone()).or_default(),
@@ -248,6 +255,11 @@ impl Agent {
     /// The instances of one deployment.
     pub fn instances_of(&self, deployment: &DeploymentId) -> &[Instance] {
         self.workloads.get(deployment).map_or(&[], |workload| &workload.instances)
+    }
+
+    /// Whether the agent has never opened a data directory.
+    pub fn never_had_data(&self) -> bool {
+        self.disk.values().all(Directory::is_unused)
     }
 
     /// Whether the machine's disk has data of `deployment`.
@@ -330,6 +342,12 @@ impl Agent {
         let serves = |workload: &Workload| workload.instances.iter().any(Instance::serves);
         let mut served = self.workloads.iter().filter(|(_, workload)| serves(workload));
         served.any(|(deployment, _)| !seen.insert(&deployment.pipeline))
+    }
+
+    /// Whether a connected agent has steps left that only take time.
+    pub fn is_busy(&self) -> bool {
+        let has_task = self.attempts.shims.values().any(Option::is_none);
+        self.session.is_some() && (has_task || self.workloads.values().any(Workload::is_busy))
     }
 
     /// Whether an instance is still to be stopped.

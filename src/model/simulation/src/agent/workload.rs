@@ -32,6 +32,8 @@ pub(super) struct Host<'h> {
     pub faults: bool,
     /// Whether a fault may leave an instance running without answering.
     pub hangs: bool,
+    /// The log index of the desired state that the agent follows.
+    pub follows: u64,
     /// Ports of other deployments' instances.
     pub taken: BTreeSet<u16>,
     pub ports: &'h mut BTreeMap<u16, PortState>,
@@ -64,6 +66,8 @@ pub struct Instance {
     pub has_data: bool,
     /// Whether it has written a database file outside its data.
     pub has_stray_file: bool,
+    /// The log index of the desired state by which it was started.
+    pub started_by: u64,
     role: Role,
     process: Process,
     /// Whether a restart has asked for its replacement.
@@ -86,6 +90,14 @@ impl Instance {
 
     pub fn is_leaving(&self) -> bool {
         self.role == Role::Leaving
+    }
+
+    pub fn is_being_replaced(&self) -> bool {
+        self.is_leaving() || self.is_outdated
+    }
+
+    pub fn listens_on(&self, number: u16) -> bool {
+        self.port.as_ref().is_some_and(|(_, port)| *port == number)
     }
 
     /// Whether it counts as an instance of `desired`.
@@ -146,6 +158,8 @@ pub struct Workload {
     active_services: Option<BTreeSet<ServiceName>>,
     /// The service that may not start, because its data directory is not as it should be.
     pub refused: Option<ServiceName>,
+    /// Whether a start that has failed may succeed at the next try.
+    may_recover: bool,
     /// Whether something changed that no message has reported yet.
     pub is_unsaid: bool,
     /// The last report, with the sequence number of its message.
@@ -164,6 +178,7 @@ impl Workload {
             switched_to: None,
             active_services: None,
             refused: None,
+            may_recover: false,
             is_unsaid: false,
             said: None,
             is_routed: false,
@@ -233,6 +248,7 @@ impl Workload {
 
     /// Takes one step toward the desired release.
     pub(super) fn work(&mut self, host: &mut Host<'_>) {
+        self.may_recover = host.recovers;
         self.depart(host);
         self.tend_warm(host);
         let Some(desired) = self.desired.clone() else {
@@ -437,6 +453,7 @@ impl Workload {
             port,
             has_data: !settings.settings.data.is_empty(),
             has_stray_file: false,
+            started_by: host.follows,
             role: Role::Current,
             process: Process::Down,
             is_outdated: false,
@@ -550,6 +567,20 @@ impl Workload {
         }
     }
 
+    /// Whether the workload has steps left that only take time.
+    pub(super) fn is_busy(&self) -> bool {
+        let is_due = |instance: &Instance| {
+            let is_own = self.desired.as_ref().is_some_and(|desired| instance.is_of(desired));
+            let is_restarted =
+                instance.role == Role::Warm || is_own && self.progress != Progress::Failed;
+            instance.is_leaving() || instance.process == Process::Down && is_restarted
+        };
+        let retries = self.progress.is_failing() && self.may_recover && self.refused.is_none();
+        matches!(self.progress, Progress::Fetching | Progress::Starting)
+            || retries && self.instances.iter().all(|one| one.process != Process::Hung)
+            || self.instances.iter().any(is_due)
+    }
+
     /// Whether the workload runs what it is assigned, and nothing else except what should stay
     /// warm.
     pub fn has_converged(&self) -> bool {
@@ -564,7 +595,8 @@ impl Workload {
     /// The report on the workload's current state.
     pub fn report(&self, deployment: &DeploymentId) -> Report {
         let failure = TargetFailure {
-            service: self.refused.clone(),
+            service: None,
+            missing_data: self.refused.clone(),
             reason: "exit 3".into(),
             hint: String::new(),
             exit: None,

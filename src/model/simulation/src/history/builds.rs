@@ -86,7 +86,7 @@ impl History {
     }
 
     /// Makes a release of the commit `number` without a build.
-    fn import(
+    pub(super) fn import(
         &mut self,
         pipeline: &PipelineName,
         number: u8,

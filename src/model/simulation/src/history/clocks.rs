@@ -30,7 +30,11 @@ impl History {
         if self.faults && self.random.chance(25) {
             self.jump();
         }
+        self.lead_timers()
+    }
 
+    /// Lets the leader take the steps that have become due with time.
+    pub(super) fn lead_timers(&mut self) -> Step {
         for rollout in self.open_rollouts() {
             let elapsed = self.elapsed(&rollout);
             let seen = Conditions::from_state(&self.world.tables, &rollout, elapsed).unwrap();
@@ -51,7 +55,6 @@ impl History {
             }
         }
 
-        self.stop_warm_releases()?;
         self.take_presence_away()?;
         self.declare_lost()
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use swell_pipeline_file::PipelineFile;
 use swell_records::{
     command::Action,
     fleet::{EnvironmentAction, FleetAction},
@@ -10,9 +11,12 @@ use swell_records::{
     release::{Release, release_key},
     rollout::{Deployment, Purpose},
 };
-use swell_values::ids::{DeploymentId, ServiceName};
+use swell_values::{
+    ids::{DeploymentId, PipelineName, ServiceName},
+    testing::name,
+};
 
-use super::{History, Step, placement::drain};
+use super::{History, Step, placement::drain, setup::create_pipeline};
 use crate::{features::Feature, state};
 
 /// Rounds of the leader and the agents after a command, which is enough to carry it out.
@@ -25,6 +29,12 @@ impl History {
         }
         if self.has(Feature::Placement) {
             self.drain_without_outage()?;
+        }
+        if self.has(Feature::Secrets) {
+            self.come_back_from_a_bad_rollback()?;
+        }
+        if self.has(Feature::LargeReleases) && (self.plant.is_some() || self.random.chance(3)) {
+            self.crowd_the_targets()?;
         }
         Ok(())
     }
@@ -79,6 +89,59 @@ impl History {
         instances.filter(|instance| instance.service == *service && instance.serves()).count()
     }
 
+    /// Invariant 21: a rollback can be the change that breaks a deployment, as when it brings back
+    /// an old password (O2). One command must then lead back to the release that worked.
+    fn come_back_from_a_bad_rollback(&mut self) -> Step {
+        let mut healthy = self.healthy_deployments();
+        healthy.retain(|it| !it.pipeline.is_accessory() && it.former(it.stable.as_ref()).is_some());
+        let Some(before) = self.random.pick(&healthy) else { return Ok(()) };
+        let environment = before.environment.clone();
+        let worked = before.stable.clone().unwrap();
+        let older = before.former(Some(&worked)).unwrap().clone();
+        self.person(state::start(environment.clone(), older.clone(), Purpose::Rollback))?;
+        self.come_to_rest()?;
+
+        let after = Deployment::load(&self.world.tables, &before.id()).unwrap();
+        if after.stable != Some(older) || after.open_rollouts().next().is_some() {
+            return Ok(());
+        }
+        self.toggle_failing(after)?;
+        let command = self.command(state::start(environment, worked.clone(), Purpose::Rollback));
+        self.propose(command)?;
+        match self.trace.last_rejection() {
+            Some(rejection) if rejection.code() == "quarantined" => {
+                return Err(format!("21: {worked} worked, and is refused: {rejection}"));
+            }
+            Some(_) => {}
+            None => self.note("way back taken"),
+        }
+        self.end_alarms()?;
+        self.come_to_rest()
+    }
+
+    /// Deploys releases that each fit into a frame and together do not, and tries one that is too
+    /// large by itself (S1). The agents' sessions check that every desired state arrives.
+    fn crowd_the_targets(&mut self) -> Step {
+        self.note("targets crowded");
+        for (place, kibibytes) in [1500, 1500, 1500, 5000].into_iter().enumerate() {
+            let pipeline: PipelineName = name(&format!("large-{place}"));
+            self.person(create_pipeline(&pipeline, 1))?;
+            self.releases.insert(pipeline.clone(), Vec::new());
+
+            let text = "service.web.command = ['web']\ndeploy.production.strategy = 'rolling'";
+            let mut file = PipelineFile::parse(text).unwrap();
+            for service in file.service.values_mut() {
+                let variables = (0..kibibytes / 20).map(|number| format!("LARGE_{number}"));
+                service.env.extend(variables.map(|variable| (variable, "x".repeat(20 << 10))));
+            }
+            self.import(&pipeline, place as u8, "refs/heads/main", file)?;
+            if let Some(release) = self.releases[&pipeline].last().cloned() {
+                self.start(name("production"), release, Purpose::Deploy)?;
+            }
+        }
+        (0..3).try_for_each(|_| self.calm_round())
+    }
+
     /// Lets an instance write a database file outside its data.
     pub(super) fn write_stray_file(&mut self) -> Step {
         let agent = self.random.below(self.agents.len());
@@ -116,7 +179,7 @@ impl History {
         let has_consent = self.random.chance(40);
         let command = self.command(Action::with_data_loss(action.clone(), has_consent));
         self.propose(command)?;
-        (0..ROUNDS).try_for_each(|_| self.calm_round())?;
+        self.come_to_rest()?;
 
         if self.stray_files() == had {
             return Ok(());

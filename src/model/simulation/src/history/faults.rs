@@ -69,15 +69,19 @@ impl History {
             8 => {
                 self.note("machine replaced");
                 let agent = self.random.below(self.agents.len());
-                self.agents[agent].replace();
-                // A new agent of the same name is admitted only when no message of the old one can
-                // arrive any more.
-                for server in &mut self.servers {
-                    server.inbox.retain(|message| message.agent != agent);
-                }
+                self.replace_machine(agent);
                 Ok(())
             }
             _ => self.presence(),
+        }
+    }
+
+    pub(super) fn replace_machine(&mut self, agent: usize) {
+        self.agents[agent].replace();
+        // A new agent of the same name is admitted only when no message of the old one can arrive
+        // any more.
+        for server in &mut self.servers {
+            server.inbox.retain(|message| message.agent != agent);
         }
     }
 

@@ -93,7 +93,7 @@ impl History {
         if self.has_data(pipeline) {
             text += &self.data_section();
         }
-        if self.has_accessory(pipeline) && self.random.chance(90) {
+        if self.has_accessory(pipeline) && (self.is_settling || self.random.chance(90)) {
             text += &self.accessory_section();
         }
 
@@ -125,7 +125,7 @@ impl History {
     /// A selector and a count for a service without data, or neither.
     fn placement_keys(&mut self) -> String {
         let mut text = String::new();
-        if !self.has(Feature::Placement) {
+        if !self.has(Feature::Placement) || self.is_settling {
             return text;
         }
         if self.random.chance(25) {
@@ -144,14 +144,14 @@ impl History {
 
     /// A number of instances for a service with data.
     pub fn draw_count_with_data(&mut self) -> u32 {
-        if self.data_grows { 1 + self.random.below(3) as u32 } else { 1 }
+        if self.data_grows && !self.is_settling { 1 + self.random.below(3) as u32 } else { 1 }
     }
 
     fn data_section(&mut self) -> String {
         let mut text = "[service.files]\ncommand = ['bin/files']\ndata = ['rows']\n\
             ports = { http = 'auto' }\nhealth = { port = 'http', http = '/healthz' }\n"
             .to_owned();
-        if self.random.chance(20) {
+        if self.random.chance(20) && !self.is_settling {
             writeln!(text, "select.disk = '{}'", DISKS[self.random.below(2)]).unwrap();
         }
         if !self.data_grows || self.random.chance(65) {

@@ -12,7 +12,12 @@ use swell_records::{
     restore::Restore,
     tables::{MemoryTables, ReadTables},
 };
-use swell_values::ids::DeploymentId;
+use swell_values::{encoded, ids::DeploymentId};
+use swell_wire::{
+    desired::DesiredTarget,
+    frames::{Assembly, Delivery},
+    protocol::{FRAME_BYTES_MAX, PROTOCOL_VERSION},
+};
 
 use super::{History, Routing, Step, behavior};
 use crate::{
@@ -77,10 +82,14 @@ impl History {
             self.note("older desired state refused");
             return Ok(());
         }
-        if self.agents[agent].is_news(desired) {
-            self.agents[agent].follow(Rc::clone(desired));
+        if !self.agents[agent].is_news(desired) {
+            return Ok(());
         }
-        Ok(())
+        if self.has(Feature::LargeReleases) {
+            check_delivery(desired)?;
+        }
+        self.agents[agent].follow(Rc::clone(desired));
+        self.agent_gives_up_old_copies(agent)
     }
 
     /// Lets the agent take one step, whether it is connected or not.
@@ -218,7 +227,8 @@ impl History {
 
     /// Opens a session of the agent with a server, and lets its target join.
     pub(super) fn connect(&mut self, agent: usize, server: usize) -> Step {
-        let info = super::setup::described(self.agents[agent].number, self.agents[agent].role);
+        let mut info = super::setup::described(self.agents[agent].number, self.agents[agent].role);
+        info.labels.extend(self.agents[agent].labels.clone());
         let target_name = info.name.clone();
         if self.server_says(FleetAction::Join { info })?.is_none() {
             return Ok(());
@@ -304,6 +314,23 @@ impl History {
         }
         Ok(())
     }
+}
+
+/// Invariant 20: whatever its deployments ask for, a desired state reaches its agent whole.
+fn check_delivery(desired: &DesiredTarget) -> Step {
+    let mut assembly = Assembly::new(None);
+    let mut received = None;
+    for frame in Delivery::whole(desired.clone()).frames(PROTOCOL_VERSION) {
+        let bytes = encoded::length(&frame);
+        if bytes > FRAME_BYTES_MAX {
+            return Err(format!("20: a frame for {} has {bytes} bytes", desired.target));
+        }
+        received = assembly.add(frame).map_err(|error| format!("20: {error}"))?;
+    }
+    if received.as_ref() != Some(desired) {
+        return Err(format!("20: {} received another desired state", desired.target));
+    }
+    Ok(())
 }
 
 fn observation(

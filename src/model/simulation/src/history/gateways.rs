@@ -67,6 +67,7 @@ impl History {
         let index = view.index;
         if index == self.world.index && index != self.routes_checked {
             self.checks.route_table(self, table)?;
+            self.routes_spare_old_copies(table)?;
             self.routes_checked = index;
         }
 

@@ -9,13 +9,11 @@ use swell_records::{
     rollout::{BlockReason, Deployment, Rollout, RolloutAction, RolloutState, Verdict, WaitReason},
 };
 use swell_rules::{
-    rollout::{
-        decide::{Conditions, Next, next, promotion_step},
-        stragglers,
-    },
+    reconcile,
+    rollout::decide::{Conditions, Next, next, promotion_step},
     testing::evidence,
 };
-use swell_values::{ids::Epoch, principal::Principal, units::Millis};
+use swell_values::{ids::Epoch, principal::Principal};
 
 use super::{History, Step};
 use crate::{plant::Plant, state};
@@ -83,7 +81,7 @@ impl History {
         self.advance_windows()?;
         self.attach()?;
         self.clean_up()?;
-        self.catch_up()
+        self.reconcile()
     }
 
     /// Proposes a step that the leader decided on for `rollout`. Unless the rollout has changed
@@ -95,62 +93,25 @@ impl History {
         let rejected = self.rejected.clone();
         self.lead(action)?;
         if is_current && self.plant.is_none() && self.rejected != rejected {
-            return Err(format!("the step that was decided for {} was rejected", rollout.id));
+            let rejection = self.trace.last_rejection().unwrap();
+            return Err(format!("the step decided for {} was rejected: {rejection}", rollout.id));
         }
         Ok(())
     }
 
-    /// Lets the reconciler take its next steps.
-    fn catch_up(&mut self) -> Step {
-        for action in swell_rules::placement::due_actions(&self.world.tables).unwrap() {
-            self.lead(action)?;
-        }
-        for deployment in state::deployments(&self.world.tables) {
-            let place = (deployment.environment.clone(), deployment.pipeline.clone());
-            let (name, pipeline) = place.clone();
-            if deployment.is_rotation_due() {
-                self.lead(EnvironmentAction::StartRotation { name, pipeline })?;
-                continue;
-            }
-            let now = self.wall_time();
-            let members = self.members(&name);
-            let targets = self
-                .unhealthy
-                .entry(place.clone())
-                .or_default()
-                .overdue(&self.world.tables, &deployment, &members, now)
-                .unwrap();
-            if !targets.is_empty()
-                && swell_rules::rollout::healing::next_round(&deployment, now).is_some()
-            {
-                self.lead(EnvironmentAction::Heal { name, pipeline, targets })?;
-                continue;
-            }
-            if let Some(restart) = deployment.open_restart() {
-                let waited = self
-                    .batch_clocks
-                    .entry(place.clone())
-                    .or_default()
-                    .elapsed(&restart.batch, Millis(self.world.now.0));
-                if let Some(action) = swell_rules::rollout::restart_steps::next(
-                    &self.world.tables,
-                    &deployment,
-                    waited,
-                )
-                .unwrap()
-                {
-                    self.lead(action)?;
-                    continue;
+    /// Lets the reconciler restart, move, heal and catch up.
+    fn reconcile(&mut self) -> Step {
+        let monotonic = self.world.now.since(self.leads_since);
+        let now = reconcile::Now { monotonic, wall: self.wall_time() };
+        for action in
+            reconcile::next(&self.world.tables, &mut self.reconciler, now).unwrap().actions
+        {
+            match &action {
+                Action::Environment(EnvironmentAction::CatchUp { .. }) => {
+                    self.note("stragglers caught up");
                 }
-            }
-            let waited = self
-                .step_clocks
-                .entry(place)
-                .or_default()
-                .elapsed(&deployment.catching_up, Millis(self.world.now.0));
-            if let Some(action) = stragglers::next(&self.world.tables, &deployment, waited).unwrap()
-            {
-                self.note("stragglers caught up");
+                Action::Environment(EnvironmentAction::Heal { .. }) => self.note("instance healed"),
+                _ => {}
             }
             self.lead(action)?;
         }
@@ -250,7 +211,7 @@ impl History {
         self.epoch += 1;
         self.clocks.clear();
         self.asleep.clear();
-        self.step_clocks = Default::default();
+        self.reconciler = Default::default();
         self.gone_since.clear();
         self.leads_since = self.world.now;
 

@@ -11,6 +11,8 @@ mod fleet;
 mod gateways;
 mod images;
 mod leader;
+mod old_copies;
+mod operator;
 mod people;
 mod placement;
 mod processes;
@@ -26,7 +28,7 @@ mod traffic;
 mod watch;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     rc::Rc,
 };
 
@@ -35,7 +37,7 @@ use swell_records::{
     command::{Action, Command},
     rollout::{Rollout, WaitReason},
 };
-use swell_rules::{context::Applied, reconcile::Clocks, rollout::StageClock, testing::World};
+use swell_rules::{context::Applied, reconcile, rollout::StageClock, testing::World};
 use swell_values::{
     check::Removal,
     ids::{EnvironmentName, Epoch, GatewayId, PipelineName, ReleaseId, RolloutId, TargetName},
@@ -58,12 +60,8 @@ use crate::{
     server::Server,
     snapshot::Snapshot,
     state,
+    trace::Trace,
 };
-
-/// Number of recent commands that are printed after a failure, unless the environment variable
-/// `TRACE` is set.
-const TRACE: usize = 30;
-const TRACE_CHARS: usize = 500;
 
 /// Number of further commands that a history applies for each of its first eight features.
 const COMMANDS_OF_FEATURE: usize = 30;
@@ -100,19 +98,14 @@ pub struct History {
     pub rejected: BTreeMap<&'static str, usize>,
     /// Counts of `coverage::HAPPENINGS`.
     pub happened: BTreeMap<&'static str, usize>,
-    trace: VecDeque<(&'static str, u64, Command)>,
-    /// Number of commands that `trace` keeps.
-    pub trace_max: usize,
+    pub trace: Trace,
     /// Wait reason of each open rollout.
     pub waits: BTreeMap<RolloutId, WaitReason>,
     /// Commands of deposed leaders that arrive late.
     in_flight: Vec<Command>,
     clocks: BTreeMap<RolloutId, StageClock>,
     asleep: Asleep,
-    step_clocks: BTreeMap<(EnvironmentName, PipelineName), StepClock>,
-    unhealthy:
-        BTreeMap<(EnvironmentName, PipelineName), swell_rules::rollout::healing::UnhealthySince>,
-    batch_clocks: BTreeMap<(EnvironmentName, PipelineName), StepClock>,
+    reconciler: reconcile::Clocks,
     gone_since: BTreeMap<u32, Timestamp>,
     /// The time at which the leader took office.
     leads_since: Timestamp,
@@ -120,6 +113,8 @@ pub struct History {
     backup: Option<Backup>,
     /// The generation that the last restore began. 0 before the first.
     generation: u64,
+    /// Number of applied commands that brought a build, a rollout or a machine further.
+    progress: usize,
     /// Whether the faults have stopped for good.
     is_settling: bool,
     /// The releases that were made after the faults stopped. They all work.
@@ -226,6 +221,8 @@ impl History {
             Feature::Restore => self.back_up_or_restore(),
             Feature::Sites => self.change_site(),
             Feature::Renames => self.rename_or_remove(),
+            // Large releases are slow to simulate, so only an exercise at the end has them.
+            Feature::LargeReleases => Ok(()),
         }
     }
 
@@ -261,40 +258,40 @@ impl History {
             Some(plant) => plant::apply(self, plant, command.clone()),
             None => self.world.execute(&command),
         };
+        // A consent to the loss of database files changes nothing that the invariants are about.
+        let mut plain = None;
+        if let Action::AllowDataLoss(action) = &command.action {
+            self.kinds.insert(kind_of(&command.action));
+            plain = Some(Command { action: Action::clone(action), ..command.clone() });
+        }
+
         let mut checks = std::mem::take(&mut self.checks);
         let checked = match &outcome {
             Ok(applied) => {
-                self.applied += 1;
-                self.remember(&command, applied);
-                self.asleep.wake(&self.world.tables, &applied.changes);
-                self.note_traffic(&command, applied);
-                self.note_watch(&command);
-                self.note_findings(&command);
-                checks.after(self, &command, applied)
+                let command = plain.as_ref().unwrap_or(&command);
+                self.remember(command, applied);
+                checks.after(self, command, applied)
             }
             Err(rejection) => {
                 *self.rejected.entry(rejection.code()).or_default() += 1;
                 checks.rejected(self, &command, rejection)
             }
         };
-
         self.checks = checks;
-        if self.trace.len() == self.trace_max {
-            self.trace.pop_front();
-        }
-
-        self.trace.push_back((
-            if outcome.is_ok() { "applied" } else { "rejected" },
-            self.world.index,
-            command,
-        ));
+        self.trace.push(self.world.index, command, &outcome);
         checked?;
         Ok(outcome.ok())
     }
 
     /// Notes what an applied command means for the machines and for the rest of the history.
     fn remember(&mut self, command: &Command, applied: &Applied) {
+        self.applied += 1;
+        self.progress += usize::from(!settle::only_marks_time(&command.action));
         self.kinds.insert(kind_of(&command.action));
+        self.asleep.wake(&self.world.tables, &applied.changes);
+        self.note_traffic(command, applied);
+        self.note_watch(command);
+        self.note_findings(command);
         if applied.outcome.replayed {
             return;
         }
@@ -306,19 +303,6 @@ impl History {
                 self.fixes.insert(release.id.clone());
             }
         }
-    }
-
-    /// The last commands with their outcomes, one on each line. Long lines are truncated, unless
-    /// more commands than usual were requested.
-    pub fn last_commands(&self) -> String {
-        let line = |(what, index, command): &(&str, u64, Command)| {
-            let text = format!("{what} at {index}, by {}: {:?}", command.principal, command.action);
-            text.chars()
-                .take(if self.trace_max > TRACE { usize::MAX } else { TRACE_CHARS })
-                .chain(['\n'])
-                .collect::<String>()
-        };
-        self.trace.iter().map(line).collect()
     }
 
     fn check_all(&mut self) -> Step {

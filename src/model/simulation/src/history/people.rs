@@ -208,8 +208,13 @@ impl History {
         Ok(())
     }
 
-    /// Removes a target, preferably a lost one. The target joins again when its agent connects.
+    /// Removes a target, preferably a lost one, or lets a removed one join again.
     fn remove_target(&mut self) -> Step {
+        if let Some(removed) = self.agents.iter().find(|it| self.checks.is_barred(&it.name)) {
+            let name = removed.name.clone();
+            return self.attempt("removed target admitted", FleetAction::Admit { name });
+        }
+
         let lost = state::lost_targets(&self.world.tables);
         let is_lost = |agent: &&Agent| agent.target.is_some_and(|target| lost.contains(target));
         let agent = match self.agents.iter().find(is_lost) {

@@ -95,7 +95,8 @@ impl History {
             return Ok(());
         }
         let desired = self.agents[agent].desired.as_ref();
-        let inventory = desired.map(|desired| desired.inventory(|_| None)).unwrap_or_default();
+        let mut inventory = desired.map(|desired| desired.inventory(|_| None)).unwrap_or_default();
+        inventory.never_had_data = self.agents[agent].never_had_data();
         self.agent_says(agent, RestoreAction::SurveyTarget { target, inventory }).map(drop)
     }
 

@@ -1,18 +1,37 @@
-//! The last phase of a history: once the faults stop, every build and rollout must end.
+//! The last phase of a history: once the faults stop, an operator follows the remedies,
+//! and everything must end.
 
 use roaring::RoaringBitmap;
 use swell_records::{
+    command::{Action, ClusterAction},
     fleet::{EnvironmentAction, FleetAction},
-    rollout::{Deployment, RolloutAction, RolloutState, WaitReason},
+    rollout::{RolloutAction, RolloutState},
 };
 use swell_values::ids::ReleaseId;
 
 use super::{History, Step};
-use crate::{agent::Behavior, state};
+use crate::state;
+
+/// The milliseconds that pass after each further round in which nothing happened. They add up to
+/// more than any deadline, so a cluster that stays idle through all of them waits for a person.
+const IDLE_WAITS: [u64; 8] = [0, 0, 10_000, 30_000, 70_000, 200_000, 700_000, 4_000_000];
+
+/// The most rounds that the cluster may need to come to rest.
+const ROUNDS_MAX: usize = 1000;
+
+/// Whether `action` may recur for ever in a cluster that is at rest.
+pub(super) fn only_marks_time(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Cluster(ClusterAction::ConfirmTime)
+            | Action::Rollout(RolloutAction::RecordElapsed { .. })
+            | Action::Environment(EnvironmentAction::Heal { .. })
+    )
+}
 
 impl History {
-    /// Stops the faults, and checks that every build and rollout ends and every target runs its
-    /// assigned release.
+    /// Stops the faults. The operator then mends what is stuck, among machines that may still be
+    /// away. After that everything returns, and each target must run its assigned release.
     pub(super) fn settle(&mut self) -> Step {
         self.faults = false;
         self.is_settling = true;
@@ -21,118 +40,90 @@ impl History {
             server.wall_offset = 0;
             server.come_back();
         }
+        self.end_alarms()?;
+        self.remove_windows()?;
+
+        let are_losses_final = self.random.chance(30);
+        for place in 0..self.agents.len() {
+            let agent = &mut self.agents[place];
+            let is_away = agent.is_off || agent.is_cut_off;
+            agent.is_gone = is_away && are_losses_final;
+            if !is_away && agent.session.is_none() {
+                self.connect(place, place % self.servers.len())?;
+            }
+        }
+        self.follow_remedies()?;
+
+        self.undo_interference()?;
+        self.follow_remedies()?;
+        self.stop_warm_releases()?;
+        self.come_to_rest()?;
+        self.reports_are_known()?;
+        self.converged()
+    }
+
+    /// Brings back or replaces every machine, and lifts all cordons and freezes.
+    fn undo_interference(&mut self) -> Step {
         for environment in self.environments.clone() {
             self.person(EnvironmentAction::Unfreeze { name: environment })?;
         }
-
-        self.remove_windows()?;
-        self.end_alarms()?;
-        self.everyone_connects()?;
-        for index in self.cordoned() {
-            let target = state::targets(&self.world.tables)
-                .into_iter()
-                .find(|target| target.index == index)
-                .unwrap();
-            self.person(FleetAction::Uncordon { name: target.info.name.clone() })?;
-        }
-
-        for round in 0..400 {
-            self.everyone_connects()?;
-            for _ in 0..3 {
-                self.fleet()?;
-                self.route_all()?;
-                self.end_rechecks()?;
-                self.leader_step()?;
+        for place in 0..self.agents.len() {
+            if std::mem::take(&mut self.agents[place].is_gone) {
+                self.replace_machine(place);
             }
-
-            let builds: Vec<_> =
-                state::open_builds(&self.world.tables).into_iter().cloned().collect();
-            for build in builds {
-                self.build(build)?;
+            let role = self.first_role(place as u32);
+            let agent = &mut self.agents[place];
+            if agent.role == "none" && agent.labels.is_empty() && role != "none" {
+                agent.role = role;
+                agent.session = None;
             }
-
-            self.time()?;
-            self.world.now.0 += 10_000;
-            let open = self.open_rollouts();
-            let may_follow = |there: &Deployment| {
-                !there.stragglers.is_empty() && there.quarantine_of_stable().is_none()
-            };
-            let has_stragglers = state::deployments(&self.world.tables).iter().any(may_follow);
-            if open.is_empty()
-                && state::open_builds(&self.world.tables).is_empty()
-                && !has_stragglers
-                && state::deployments(&self.world.tables)
-                    .iter()
-                    .all(|it| it.open_restart().is_none() && !it.is_rotation_due())
-            {
-                break;
-            }
-
-            // People abort the rollouts that wait for a person's decision.
-            if round % 20 == 19 {
-                for rollout in &open {
-                    let waits = self.waits.get(&rollout.id);
-                    if rollout.paused.is_some()
-                        || waits.is_some_and(|it| {
-                            it.needs_person() || matches!(it, WaitReason::Blocked(_))
-                        })
-                    {
-                        self.person(RolloutAction::Abort {
-                            rollout: rollout.id,
-                            why: Some("it waits for me".into()),
-                        })?;
-                    }
-                }
+            if agent.session.is_none() {
+                self.reconnect(place)?;
             }
         }
 
-        let open = self.open_rollouts();
-        if let Some(rollout) = open.first() {
-            let waits = self.waits.get(&rollout.id);
-            return Err(format!(
-                "liveness: {} is still {}: it waits for {waits:?}",
-                rollout.id, rollout.state
-            ));
+        let mut cordoned = Vec::from_iter(state::targets(&self.world.tables).into_iter().cloned());
+        cordoned.retain(|target| target.cordoned.is_some());
+        for target in cordoned {
+            self.person(FleetAction::Uncordon { name: target.info.name })?;
         }
+        Ok(())
+    }
 
-        if let Some(build) = state::open_builds(&self.world.tables).first() {
-            return Err(format!("liveness: {} is still {}", build.id, build.state));
-        }
-        for _ in 0..self.environments.len() {
-            self.stop_warm_releases()?;
-        }
-        for _ in 0..40 {
+    /// Runs the cluster without faults, until only a person could bring it further.
+    pub(super) fn come_to_rest(&mut self) -> Step {
+        let mut idle_rounds = 0;
+        for _ in 0..ROUNDS_MAX {
+            let before = self.progress;
             self.calm_round()?;
+            self.end_rechecks()?;
+            let builds =
+                Vec::from_iter(state::open_builds(&self.world.tables).into_iter().cloned());
+            builds.into_iter().try_for_each(|build| self.build(build))?;
+            self.lead_timers()?;
+
+            if self.progress > before || self.agents.iter().any(|agent| agent.is_busy()) {
+                idle_rounds = 0;
+            } else if let Some(wait) = IDLE_WAITS.get(idle_rounds) {
+                self.world.now.0 += wait;
+                idle_rounds += 1;
+            } else if let Some(build) = state::open_builds(&self.world.tables).first() {
+                return Err(format!("liveness: {} is still {}", build.id, build.state));
+            } else {
+                return Ok(());
+            }
         }
-        self.reports_are_known()?;
-        self.converged()
+        Err("liveness: the cluster does not come to rest".into())
     }
 
     /// Gives the agents, the gateways and the leader one turn each, and lets five seconds pass.
     pub(super) fn calm_round(&mut self) -> Step {
         self.fleet()?;
+        self.say_presence()?;
         self.route_all()?;
         self.leader_step()?;
         self.world.now.0 += 5000;
         Ok(())
-    }
-
-    fn everyone_connects(&mut self) -> Step {
-        for agent in 0..self.agents.len() {
-            self.agents[agent].is_off = false;
-            self.agents[agent].is_cut_off = false;
-            if self.agents[agent].session.is_none() {
-                self.connect(agent, agent % 3)?;
-            }
-            if self.agents[agent].role == "none" {
-                let role = self.first_role(self.agents[agent].number);
-                if role != "none" {
-                    self.agents[agent].role = role;
-                    self.connect(agent, agent % 3)?;
-                }
-            }
-        }
-        self.say_presence()
     }
 
     /// Brings the routes of every gateway up to date.
@@ -182,21 +173,14 @@ impl History {
                 let retained =
                     deployment.retained.iter().find(is_retained).map(|(release, _)| release);
                 let wanted = retained.unwrap_or(&deployment.stable);
-                if assigned != *wanted && deployment.is_in_use() && !deployment.is_detached() {
+                if assigned != *wanted && deployment.is_in_use() {
                     return Err(format!(
                         "liveness: web-{} is assigned {assigned:?} of {place}, not {wanted:?}",
                         agent.number
                     ));
                 }
 
-                let is_bad = assigned
-                    .as_ref()
-                    .is_some_and(|release| matches!(self.behavior(release), Behavior::Bad(_)));
-                if workload.is_some_and(|workload| !workload.has_converged())
-                    && !is_bad
-                    && workload.is_some_and(|it| it.refused.is_none())
-                    && !deployment.is_detached()
-                {
+                if workload.is_some_and(|workload| !workload.has_converged()) {
                     return Err(format!(
                         "liveness: web-{} does not come to run {assigned:?}: {workload:?}",
                         agent.number

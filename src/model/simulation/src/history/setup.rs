@@ -1,7 +1,7 @@
 //! The cluster that a history begins with.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     rc::Rc,
 };
 
@@ -59,6 +59,19 @@ pub fn described(number: u32, role: &str) -> TargetInfo {
     TargetInfo { labels, region: region.into(), ..info(number) }
 }
 
+pub fn create_pipeline(name: &PipelineName, concurrency: u32) -> PipelineAction {
+    PipelineAction::Create {
+        name: name.clone(),
+        source: Source::Remote("https://git.example/shop".into()),
+        file: "swell.toml".into(),
+        concurrency,
+        supersede: true,
+        // The shortest retention, so that there are artifacts to delete.
+        retention: Retention { releases: 3, age: Millis(0), ..Retention::default() },
+        team: None,
+    }
+}
+
 /// The initial role of a target. With `are_apart`, no target belongs to two environments.
 fn first_role(number: u32, are_apart: bool) -> &'static str {
     if are_apart && number.is_multiple_of(2) {
@@ -91,16 +104,7 @@ impl History {
             ["shop", "stock", "mail"].into_iter().take(2 + random.below(2)).map(name).collect();
         pipelines.retain(|pipeline| !is_in_place || pipeline.as_str() == "stock");
         for pipeline in &pipelines {
-            world.ok(PipelineAction::Create {
-                name: pipeline.clone(),
-                source: Source::Remote("https://git.example/shop".into()),
-                file: "swell.toml".into(),
-                concurrency: 1 + random.below(2) as u32,
-                supersede: true,
-                // The shortest retention, so that there are artifacts to delete.
-                retention: Retention { releases: 3, age: Millis(0), ..Retention::default() },
-                team: None,
-            });
+            world.ok(create_pipeline(pipeline, 1 + random.below(2) as u32));
         }
 
         // The last environment shares targets with both others.
@@ -178,8 +182,7 @@ impl History {
             applied: 0,
             kinds: BTreeSet::new(),
             ledger: Default::default(),
-            unhealthy: BTreeMap::new(),
-            batch_clocks: BTreeMap::new(),
+            progress: 0,
             leads_since: world.now,
             images: Default::default(),
             backup: None,
@@ -188,13 +191,12 @@ impl History {
             fixes: BTreeSet::new(),
             rejected: BTreeMap::new(),
             happened: BTreeMap::new(),
-            trace: VecDeque::new(),
-            trace_max: super::TRACE,
+            trace: Default::default(),
             waits: BTreeMap::new(),
             in_flight: Vec::new(),
             clocks: BTreeMap::new(),
             asleep: Asleep::default(),
-            step_clocks: Default::default(),
+            reconciler: Default::default(),
             gone_since: BTreeMap::new(),
             routings: Vec::new(),
             newest_routed: 0,

@@ -34,7 +34,7 @@ impl History {
             3 => DomainAction::Remove { name: host },
             4 => DomainAction::StartMaintenance { deployment: id, message: None },
             5..=6 => DomainAction::EndMaintenance { deployment: id },
-            7..=8 => return self.record_failing(deployment),
+            7..=8 => return self.toggle_failing(deployment),
             _ => return self.change_flag(deployment),
         };
         self.person(action).map(drop)
@@ -54,7 +54,8 @@ impl History {
         self.attempt("flag changed", action)
     }
 
-    fn record_failing(&mut self, deployment: Deployment) -> Step {
+    /// Lets the leader record that the users' requests have begun to fail, or no longer do.
+    pub(super) fn toggle_failing(&mut self, deployment: Deployment) -> Step {
         let failing = FailingRequests { requests: 100, errors: 50, fault: RequestFault::Unknown };
         let failing = if deployment.failing.is_some() { None } else { Some(failing) };
         let Deployment { environment: name, pipeline, .. } = deployment;
@@ -73,7 +74,7 @@ impl History {
                 })?;
             }
             if deployment.failing.is_some() {
-                self.record_failing(deployment)?;
+                self.toggle_failing(deployment)?;
             }
         }
         Ok(())

@@ -99,20 +99,15 @@ impl History {
         }
     }
 
-    /// Lets the leader stop the warm releases whose time is over. Without faults, stops all warm
-    /// releases, because the time in state may be a year ahead.
+    /// Stops all warm releases, whose time may be a year ahead after a jump of the clock.
     pub(super) fn stop_warm_releases(&mut self) -> Step {
-        for Deployment { environment: name, pipeline, split, .. } in
-            state::deployments(&self.world.tables)
-        {
-            let now = self.servers[self.leader].wall(self.world.now);
-            let Some(split) = split else { continue };
-            if split.warm_until().is_some_and(|due| due <= now || !self.faults) {
-                self.lead(EnvironmentAction::StopWarmRelease {
-                    name,
-                    pipeline,
-                    rollout: split.rollout,
-                })?;
+        for deployment in state::deployments(&self.world.tables) {
+            if let Some(split) = &deployment.split
+                && deployment.warm_until().is_some()
+            {
+                let rollout = split.rollout;
+                let Deployment { environment: name, pipeline, .. } = deployment;
+                self.lead(EnvironmentAction::StopWarmRelease { name, pipeline, rollout })?;
             }
         }
         Ok(())
@@ -149,8 +144,7 @@ impl History {
         }
 
         let is_shifted = has(EventKind::RolloutTrafficShifted);
-        if let Action::Rollout(RolloutAction::Create { environment, release, .. }) =
-            command.action.plain()
+        if let Action::Rollout(RolloutAction::Create { environment, release, .. }) = &command.action
             && is_shifted
         {
             let deployment =

@@ -37,16 +37,12 @@ impl History {
         Ok(())
     }
 
-    /// Without faults, every recheck must end or ask a person, whose promotion must end it.
+    /// Without faults, every recheck must end or ask a person.
     pub(super) fn end_rechecks(&mut self) -> Step {
         for deployment in state::deployments(&self.world.tables) {
-            let Some((recheck, watch)) = deployment.recheck().zip(deployment.open_watch()) else {
-                continue;
-            };
-            let rollout = watch.rollout;
-            if recheck.stage.is_held() {
-                self.person(RolloutAction::Promote { rollout, force: false, why: None })?;
-            } else if let Some(step) = step_under(&self.world.tables, &deployment, Fault::None) {
+            if deployment.recheck().is_some_and(|recheck| !recheck.stage.is_held())
+                && let Some(step) = step_under(&self.world.tables, &deployment, Fault::None)
+            {
                 self.lead(step)?;
             }
         }

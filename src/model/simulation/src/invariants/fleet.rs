@@ -1,7 +1,7 @@
 //! Checks of the fleet's state: the newest reports, the lost targets, the desired state of targets,
 //! and the routes derived from them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 use swell_records::{
@@ -22,7 +22,10 @@ use swell_values::{
     service::ServiceKey,
     subject::Subject,
 };
-use swell_wire::routing::table::{InstanceState as Routed, RouteTable};
+use swell_wire::{
+    desired::DesiredRelease,
+    routing::table::{InstanceState as Routed, RouteTable},
+};
 
 use super::{Check, Checks};
 use crate::{history::History, state};
@@ -142,33 +145,25 @@ impl Checks {
 
     /// Notes the targets whose desired state may change with the events of a command.
     pub(super) fn note_affected(&mut self, history: &History, applied: &Applied) {
-        use EventKind::{
-            EnvironmentCreated, EnvironmentTargetsCaughtUp, RolloutTargetsAssigned,
-            RolloutTargetsReverted,
-        };
-        for event in
-            applied.events.iter().filter(|event| !event.kind.as_str().starts_with("instance."))
-        {
-            let affects_all = matches!(
-                event.kind,
-                EnvironmentCreated
-                    | EventKind::EnvironmentEdited
-                    | EventKind::EnvironmentWarmTimeEnded
-                    | EventKind::EnvironmentRestartRequested
-                    | EventKind::EnvironmentPipelineUndeployed
-                    | EnvironmentTargetsCaughtUp
-                    | RolloutTargetsAssigned
-                    | RolloutTargetsReverted
-            );
-            if let Subject::Target(name) = &event.subject {
-                self.affected.extend(state::target_number(&history.world.tables, name));
-            } else if affects_all
-                || event.kind.is_rollout_transition()
-                || event.kind.as_str().starts_with("environment.")
-            {
-                self.affected.extend(
-                    state::targets(&history.world.tables).into_iter().map(|target| target.index),
-                );
+        use EventKind::{RolloutTargetsAssigned, RolloutTargetsReverted};
+        let tables = &history.world.tables;
+        // What happens to one target can move instances to any other.
+        let has_placement = tables.records().any(|one: &Deployment| !one.placement.is_empty());
+        for event in &applied.events {
+            let affects_all = match &event.subject {
+                _ if event.kind.as_str().starts_with("instance.") => false,
+                Subject::Target(name) => {
+                    self.affected.extend(state::target_number(tables, name));
+                    has_placement
+                }
+                Subject::Environment(_) => true,
+                _ => {
+                    matches!(event.kind, RolloutTargetsAssigned | RolloutTargetsReverted)
+                        || event.kind.is_rollout_transition()
+                }
+            };
+            if affects_all {
+                self.affected.extend(state::targets(tables).into_iter().map(|it| it.index));
             }
         }
     }
@@ -178,7 +173,11 @@ impl Checks {
     pub(super) fn desired(&mut self, history: &History) -> Check {
         let mut reader = DesiredReader::new(&history.world.tables, history.world.index).unwrap();
         for target in state::targets(&history.world.tables) {
-            let desired = reader.of(target).unwrap().deployments;
+            let mut desired = reader.of(target).unwrap().deployments;
+            for service in desired.values_mut().flat_map(|release| release.services.values_mut()) {
+                // That a directory is known to exist changes nothing that runs.
+                service.data = None;
+            }
             let services = desired.values().flat_map(|release| release.services.values());
             if target.cordoned.is_none()
                 && services.flat_map(|service| service.ports.values()).any(Vec::is_empty)
@@ -193,8 +192,10 @@ impl Checks {
                 && !is_affected
             {
                 return Err(format!(
-                    "unannounced: {} should run {desired:?}, and no event says so",
-                    target.info.name
+                    "unannounced: {} should run {:?} after {:?}, and no event says so",
+                    target.info.name,
+                    counts(&desired),
+                    self.desired.get(&target.index).map(counts),
                 ));
             }
             self.desired.insert(target.index, desired);
@@ -231,8 +232,8 @@ impl Checks {
             instances.filter(|instance| instance.service.as_str() == "web").filter(answers).count()
         };
 
-        let serving: RoaringBitmap = history
-            .members(&environment)
+        // Invariant 19 says which targets must be fenced.
+        let serving: RoaringBitmap = (history.members(&environment) - &deployment.fence.targets)
             .into_iter()
             .filter(|target| served(*target) > 0)
             .collect();
@@ -260,7 +261,10 @@ impl Checks {
         };
 
         let routed: RoaringBitmap = routed.into_iter().collect();
-        let cordoned = cordoned_of(&history.world.tables, &serving).unwrap();
+        // A drained target keeps its requests until its instances have been replaced.
+        let targets = state::targets(&history.world.tables).into_iter();
+        let cordoned: RoaringBitmap =
+            targets.filter(|target| target.is_avoided()).map(|target| target.index).collect();
         let mut wanted =
             if reachable.is_subset(&cordoned) { reachable } else { reachable - &cordoned };
         if are_most_lost {
@@ -274,6 +278,16 @@ impl Checks {
             Err(format!("12: {key} is routed to {routed:?}, and {wanted:?} serve"))
         }
     }
+}
+
+/// The instances that `desired` asks for, as text.
+fn counts(desired: &BTreeMap<DeploymentId, DesiredRelease>) -> Vec<String> {
+    let mut all = Vec::new();
+    for DesiredRelease { release, environment, services, .. } in desired.values() {
+        let services = services.iter().map(|(name, service)| (name, service.count));
+        all.push(format!("{release} in {environment}: {:?}", Vec::from_iter(services)));
+    }
+    all
 }
 
 /// Checks that the target sets which rollouts read agree with the records and reports of targets.

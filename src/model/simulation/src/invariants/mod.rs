@@ -8,6 +8,7 @@
 mod availability;
 mod builds;
 mod fleet;
+mod outcomes;
 mod releases;
 mod rollouts;
 mod services;
@@ -30,7 +31,7 @@ use swell_records::{
 use swell_rules::{context::Applied, testing::World};
 use swell_values::{
     digest::Digest,
-    ids::{BuildId, DeploymentId, EnvironmentName, ReleaseId, RolloutId},
+    ids::{BuildId, DeploymentId, EnvironmentName, ReleaseId, RolloutId, TargetName},
     subject::Subject,
     units::Timestamp,
 };
@@ -98,6 +99,8 @@ pub struct Checks {
     releases: BTreeMap<ReleaseId, Release>,
     /// The release of each accessory that is at rest, until a person gives it a command.
     accessories: BTreeMap<DeploymentId, ReleaseId>,
+    /// The targets that were removed, and not admitted since.
+    barred: BTreeSet<TargetName>,
     /// Desired state of each target.
     desired: BTreeMap<u32, BTreeMap<DeploymentId, DesiredRelease>>,
     /// Targets whose desired state an event may have changed since the last comparison.
@@ -159,6 +162,7 @@ impl Checks {
         self.traffic(history, command)?;
         self.watch(history, command, applied)?;
         self.services(history, command)?;
+        self.outcomes(history, command)?;
         if matches!(command.action, Action::Artifact(_)) {
             self.needed_artifacts(history)?;
         }

@@ -3,6 +3,7 @@
 use roaring::RoaringBitmap;
 use swell_records::{
     command::{Action, Command},
+    event::EventKind,
     fleet::{
         EnvironmentAction, FleetAction,
         chunk::chunk_numbers,
@@ -35,6 +36,12 @@ impl Checks {
         {
             self.bad.remove(&(name.clone(), release.clone()));
         }
+        // A person may take the way back of a failing deployment, which clears its quarantine.
+        if let Action::Rollout(RolloutAction::Create { environment, release, .. }) = &command.action
+            && applied.events.iter().any(|it| it.kind == EventKind::EnvironmentQuarantineCleared)
+        {
+            self.bad.remove(&(environment.clone(), release.clone()));
+        }
         if let Action::Environment(EnvironmentAction::CatchUp {
             name,
             pipeline,
@@ -58,7 +65,7 @@ impl Checks {
         }
 
         if let Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) =
-            command.action.plain()
+            &command.action
         {
             self.caught_up.remove(&(name.clone(), pipeline.clone()));
         }

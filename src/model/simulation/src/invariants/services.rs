@@ -13,14 +13,14 @@ use swell_records::{
     tables::key,
     task::{TaskRun, TaskState},
 };
-use swell_values::ids::{DeploymentId, RolloutId, ServiceName};
+use swell_values::ids::{DeploymentId, RolloutId, ServiceName, TaskId};
 
 use super::{Check, Checks};
 use crate::{history::History, state};
 
 impl Checks {
     pub(super) fn services(&mut self, history: &History, command: &Command) -> Check {
-        self.note_accessory_command(command.action.plain());
+        self.note_accessory_command(&command.action);
         for deployment in history.world.tables.records::<Deployment>() {
             self.health_is_true(history, deployment)?;
             self.accessory_is_left_alone(deployment)?;
@@ -56,20 +56,17 @@ impl Checks {
 
     /// Notes a person's command for an accessory, which may change its release.
     fn note_accessory_command(&mut self, action: &Action) {
-        let (pipeline, environment) = match action {
-            Action::Rollout(RolloutAction::ApplyAccessory(request)) => {
-                let DeploymentId { pipeline, environment } = &request.deployment;
-                (pipeline.with_accessory(&request.accessory).unwrap(), environment)
-            }
+        let commanded = match action {
+            Action::Rollout(RolloutAction::ApplyAccessory(request)) => state::accessory_of(request),
             Action::Rollout(RolloutAction::Create { environment, release, .. }) => {
-                (release.pipeline.clone(), environment)
+                DeploymentId::new(&release.pipeline, environment)
             }
             Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => {
-                (pipeline.clone(), name)
+                DeploymentId::new(pipeline, name)
             }
             _ => return,
         };
-        self.accessories.remove(&DeploymentId::new(&pipeline, environment));
+        self.accessories.remove(&commanded);
     }
 
     /// Without a person's command, an accessory that runs keeps its release, and gets no rollout.
@@ -132,9 +129,9 @@ fn migrations_come_first(history: &History) -> Check {
     }
 
     for rollout in state::open_heads(tables) {
-        let is_pending = |(gate, id): &(Gate, _)| {
-            let run = |id: &swell_values::ids::TaskId| tables.find::<TaskRun>(&key(id.0));
-            *gate == Gate::Before && run(id).is_some_and(|run| run.state != TaskState::Succeeded)
+        let is_pending = |(gate, id): &(Gate, TaskId)| {
+            let run = tables.find::<TaskRun>(&key(id.0));
+            *gate == Gate::Before && run.is_some_and(|run| run.state != TaskState::Succeeded)
         };
         if rollout.counts.changed > 0 && rollout.tasks.iter().any(is_pending) {
             return Err(format!("13: {} changed a target before its migration", rollout.id));

@@ -24,7 +24,7 @@ const REGIONS: [&str; 3] = ["eu", "us", ""];
 impl Checks {
     pub(super) fn traffic(&mut self, history: &History, command: &Command) -> Check {
         if let Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) =
-            command.action.plain()
+            &command.action
         {
             self.withdrawn.remove(&(name.clone(), pipeline.clone()));
         }

@@ -1,0 +1,290 @@
+//! An operator who knows nothing, and does what the first remedy says (invariant 22).
+//!
+//! The operator passes over a remedy only if a person could not follow it either: it is something
+//! to read, its machine is gone for good, or there is no copy of the data that it asks for. Every
+//! deployment must then be healthy within a few steps, without giving up data that still exists.
+
+use std::collections::BTreeMap;
+
+use swell_records::{
+    command::Action,
+    fleet::{Environment, FleetAction},
+    health::HealthState,
+    placement::{MovedData, PlacementAction},
+    remedy::{Remedy, Step as Outside},
+    restore::Consent,
+    rollout::{Deployment, RolloutAction},
+    tables::key,
+    task::Decision,
+};
+use swell_rules::remedy::{action, for_deployment};
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName, TargetName},
+    principal::{Principal, Role},
+};
+
+use super::{History, Step};
+use crate::{agent::Agent, state};
+
+/// The most remedies that one deployment may need. A history can pile up many troubles: a freeze,
+/// a lost target, a failed migration and a restore each take a step or two.
+const STEPS_MAX: usize = 16;
+
+/// The most refusals in a row that one command may meet.
+const REFUSALS_MAX: usize = 6;
+
+/// Whether the operator could follow a remedy.
+type Followed = Result<bool, String>;
+
+impl History {
+    /// Follows remedies until there are none. Every deployment must then be well.
+    pub(super) fn follow_remedies(&mut self) -> Step {
+        let mut followed: BTreeMap<DeploymentId, Vec<Remedy>> = BTreeMap::new();
+        loop {
+            self.come_to_rest()?;
+            let Some((id, remedies)) = self.first_advice() else { break };
+            let so_far = followed.entry(id.clone()).or_default();
+            if so_far.len() == STEPS_MAX {
+                let last = &so_far[STEPS_MAX - 3..];
+                return Err(format!("22: the remedies of {id} lead in a circle: {last:?}"));
+            }
+            match self.follow_first(&id, &remedies, None, 0)? {
+                Some(remedy) => so_far.push(remedy),
+                None => return Err(format!("22: no remedy of {id} can be followed: {remedies:?}")),
+            }
+            self.note("remedy followed");
+        }
+
+        let deployments = state::deployments(&self.world.tables);
+        deployments.iter().try_for_each(|deployment| self.needs_no_remedy(deployment))
+    }
+
+    fn first_advice(&self) -> Option<(DeploymentId, Vec<Remedy>)> {
+        self.world.tables.records::<Deployment>().find_map(|deployment| {
+            let remedies = for_deployment(&self.world.tables, deployment).unwrap();
+            if remedies.is_empty() { None } else { Some((deployment.id(), remedies)) }
+        })
+    }
+
+    fn needs_no_remedy(&self, deployment: &Deployment) -> Step {
+        let id = deployment.id();
+        if let Some(open) = deployment.open_rollouts().next() {
+            let state = self.rollout(open).state;
+            let waits = self.waits.get(&open);
+            return Err(format!("liveness: {open} is still {state}: it waits for {waits:?}"));
+        }
+        let health = state::health(&self.world.tables, deployment);
+        if deployment.is_detached() || deployment.stable.is_some() && health != HealthState::Healthy
+        {
+            return Err(format!("22: {id} is {health:?}, and has no remedy"));
+        }
+        Ok(())
+    }
+
+    /// Follows the first of `remedies` that is possible, and returns it. They are the remedies of
+    /// `deployment`, or those of the command that was `refused` after so many `refusals`.
+    fn follow_first(
+        &mut self,
+        deployment: &DeploymentId,
+        remedies: &[Remedy],
+        refused: Option<&Action>,
+        refusals: usize,
+    ) -> Result<Option<Remedy>, String> {
+        for remedy in remedies {
+            let is_followed = match remedy {
+                Remedy::Step(step) => self.take_step(deployment, step, refusals)?,
+                Remedy::Wait(_) => refused.is_some(),
+                _ => self.give_command(deployment, remedy, refused, refusals)?,
+            };
+            if is_followed {
+                return Ok(Some(remedy.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    fn give_command(
+        &mut self,
+        deployment: &DeploymentId,
+        remedy: &Remedy,
+        refused: Option<&Action>,
+        refusals: usize,
+    ) -> Followed {
+        let Some(remedy) = self.with_choices(remedy) else { return Ok(false) };
+        let Some(action) = action(&self.world.tables, &remedy, refused).unwrap() else {
+            return Ok(false);
+        };
+        self.check_keeps_data(&action)?;
+        self.insist(deployment, action, refusals)?;
+        Ok(true)
+    }
+
+    /// Proposes `action`. If it is refused, the refusal must have a remedy that can be followed.
+    fn insist(&mut self, deployment: &DeploymentId, action: Action, refusals: usize) -> Step {
+        let mut command = self.command(action.clone());
+        command.principal = Principal::new(Role::Admin, "root");
+        if self.propose(command)?.is_some() {
+            return Ok(());
+        }
+
+        self.note("remedy refused with another");
+        let rejection = self.trace.last_rejection().unwrap().clone();
+        let remedies = rejection.remedies();
+        if refusals < REFUSALS_MAX
+            && self.follow_first(deployment, &remedies, Some(&action), refusals + 1)?.is_some()
+        {
+            return Ok(());
+        }
+        Err(format!("22: a remedy of {deployment} is refused: {rejection}; then {remedies:?}"))
+    }
+
+    /// Fills in what `remedy` leaves to the person. `None` if the person lacks what it takes.
+    fn with_choices(&self, remedy: &Remedy) -> Option<Remedy> {
+        let mut remedy = remedy.clone();
+        match &mut remedy {
+            Remedy::ResolveTask { decision, .. } => {
+                decision.get_or_insert(Decision::Succeeded);
+            }
+            Remedy::MoveData { deployment, to, data, .. } => {
+                if *data == MovedData::Copied && !self.has_copy(deployment) {
+                    return None;
+                }
+                if to.is_none() {
+                    *to = self.spare_member(deployment);
+                }
+            }
+            _ => {}
+        }
+        Some(remedy)
+    }
+
+    /// Whether the present data of `deployment` is on a disk that still exists.
+    fn has_copy(&self, deployment: &DeploymentId) -> bool {
+        let Some(homes) = self.ledger.homes.get(deployment) else { return false };
+        let mut agents = homes.present.iter().map(|number| &self.agents[*number as usize]);
+        agents.any(|agent| !agent.is_gone && agent.has_rows(deployment))
+    }
+
+    fn spare_member(&self, deployment: &DeploymentId) -> Option<TargetName> {
+        let members = self.members(&deployment.environment) - self.cordoned();
+        let mut connected = self.agents.iter().filter(|agent| agent.session.is_some());
+        let spare = connected.find(|agent| agent.target.is_some_and(|it| members.contains(it)));
+        spare.map(|agent| agent.name.clone())
+    }
+
+    /// No remedy makes a person accept an empty database while the full one exists (O4).
+    fn check_keeps_data(&self, action: &Action) -> Step {
+        let emptied = match action.plain() {
+            Action::Placement(PlacementAction::Move(request))
+                if request.data == MovedData::Empty =>
+            {
+                request.deployment.clone()
+            }
+            Action::Rollout(RolloutAction::ApplyAccessory(request))
+                if request.consent.allows_empty_data =>
+            {
+                state::accessory_of(request)
+            }
+            Action::Rollout(RolloutAction::Create { environment, release, options, .. })
+                if options.consent.is_some_and(|consent| consent.allows_empty_data) =>
+            {
+                DeploymentId::new(&release.pipeline, environment)
+            }
+            _ => return Ok(()),
+        };
+
+        // With several instances, one may have lost its data while another has its own.
+        let has_one_home = emptied.pipeline.is_accessory() || !self.data_grows;
+        if has_one_home && self.has_copy(&emptied) {
+            return Err(format!("22: a remedy starts {emptied} empty, although its data exists"));
+        }
+        Ok(())
+    }
+
+    fn take_step(
+        &mut self,
+        deployment: &DeploymentId,
+        step: &Outside,
+        refusals: usize,
+    ) -> Followed {
+        match step {
+            Outside::StartAgent(name) | Outside::JoinAgain(name) => {
+                self.bring_back(|agent| agent.name == *name)
+            }
+            Outside::ReconnectTargets(_) | Outside::ReconnectData(_) => self.bring_back(|_| true),
+            Outside::AddTarget(environment) => self.add_member(environment, BTreeMap::new()),
+            Outside::AddSelectedTarget { environment, select } => {
+                self.add_member(environment, select.clone())
+            }
+            Outside::PushFix | Outside::PushNewest | Outside::PushChange | Outside::DeclareData => {
+                self.push_fix(deployment, refusals)
+            }
+            Outside::AskForApproval(rollout) => self.approve(*rollout).map(|()| true),
+            _ => Ok(false),
+        }
+    }
+
+    /// Starts or reconnects the chosen machines, unless they are connected or gone for good.
+    fn bring_back(&mut self, is_chosen: impl Fn(&Agent) -> bool) -> Followed {
+        let mut has_returned = false;
+        for place in 0..self.agents.len() {
+            let agent = &self.agents[place];
+            if is_chosen(agent) && agent.session.is_none() && !agent.is_gone {
+                self.reconnect(place)?;
+                has_returned |= self.agents[place].session.is_some();
+            }
+        }
+        Ok(has_returned)
+    }
+
+    /// Joins a new machine with the labels that the environment and a service select.
+    fn add_member(
+        &mut self,
+        environment: &EnvironmentName,
+        mut labels: BTreeMap<String, String>,
+    ) -> Followed {
+        let Some(environment) = self.world.tables.find::<Environment>(&key(environment.as_str()))
+        else {
+            return Ok(false);
+        };
+        // Environments that select by tier then leave the machine to the one that it is for.
+        labels.insert("tier".into(), "plain".into());
+        labels.extend(environment.selector.clone());
+
+        let place = self.agents.len();
+        let mut agent = Agent::new(place as u32, "none");
+        agent.labels = labels;
+        self.agents.push(agent);
+        self.reconnect(place)?;
+        Ok(self.agents[place].session.is_some())
+    }
+
+    /// Builds a release that works, and deploys it.
+    fn push_fix(&mut self, deployment: &DeploymentId, refusals: usize) -> Followed {
+        let application = deployment.owner();
+        if !self.pipelines.contains(&application.pipeline) {
+            return Ok(false);
+        }
+        let release = self.push_quietly(&application.pipeline)?;
+        let consent = Consent::default();
+        let deploy = if deployment.pipeline.is_accessory() {
+            Remedy::ApplyAccessory { accessory: deployment.clone(), release, force: true, consent }
+        } else {
+            Remedy::Deploy { deployment: application, release, consent }
+        };
+        self.give_command(deployment, &deploy, None, refusals)
+    }
+
+    /// Lets a machine reach the servers again. A person admits it if it was removed.
+    pub(super) fn reconnect(&mut self, place: usize) -> Step {
+        let agent = &mut self.agents[place];
+        agent.is_off = false;
+        agent.is_cut_off = false;
+        let name = agent.name.clone();
+        if self.checks.is_barred(&name) {
+            self.attempt("removed target admitted", FleetAction::Admit { name })?;
+        }
+        self.connect(place, place % self.servers.len())?;
+        self.say_presence()
+    }
+}
