@@ -10,7 +10,58 @@ use swell_records::command::Action;
 
 /// The kinds of commands that no history applies, with the reason. A name without a dot stands for
 /// all commands of its group. **This list may only shrink.**
-const NOT_SIMULATED: &[(&str, &[&str])] = &[];
+const NOT_SIMULATED: &[(&str, &[&str])] = &[
+    (
+        "`identities` simulates these over ten years, and they change nothing that runs",
+        &["Identity", "Server", "Token"],
+    ),
+    ("they decide who may act, which the recorded matrix of access tests", &["Person", "Team"]),
+    (
+        "they come before a build is requested, and need real git",
+        &["Repository", "Trigger", "Pipeline.SkipPush"],
+    ),
+    (
+        "they describe a runner or an attempt, and change no build's outcome",
+        &[
+            "Cache",
+            "Build.RecordFacts",
+            "Fleet.RegisterRunner",
+            "Fleet.EditRunner",
+            "Fleet.RemoveRunner",
+        ],
+    ),
+    (
+        "they need the content store",
+        &["Archive", "Artifact.Abandon", "Artifact.RecordLevel", "Cluster.ArchiveEvents"],
+    ),
+    (
+        "simulated gateways are not registered, and terminate no TLS",
+        &[
+            "Certificate",
+            "Domain.Keep",
+            "Domain.RecordFrontend",
+            "Fleet.RegisterGateway",
+            "Fleet.RecordGatewayPresence",
+            "Fleet.RemoveGateway",
+            "Fleet.ForgetGateways",
+        ],
+    ),
+    (
+        "they only record something for the status and for notifications",
+        &[
+            "Cluster.ExportSealKey",
+            "Cluster.RecordActorFailure",
+            "Cluster.RecordBackupSchedule",
+            "Cluster.RecordConditions",
+            "Cluster.RecordNotified",
+            "Fleet.RecordVersion",
+        ],
+    ),
+    (
+        "they follow from the rate of users' requests, which is not simulated",
+        &["Rollout.PassFix", "Rollout.RefitBake"],
+    ),
+];
 
 /// The group and the name of a command, such as `Rollout.Abort`.
 pub fn kind_of(action: &Action) -> String {

@@ -102,8 +102,10 @@ impl Ledger {
         index: u64,
     ) {
         let deployment = Deployment::load(tables, &request.deployment).unwrap();
-        let bound = deployment.placement.data[&request.service].targets();
+        let data = &deployment.placement.data[&request.service];
         let homes = self.homes.entry(request.deployment.clone()).or_default();
+        // Of several homes, those beyond the present count stay bound, and keep their data.
+        let bound = if homes.present.len() > 1 { data.targets() } else { data.owners() };
         for agent in agents {
             if agent.name == request.to {
                 let directory = agent.disk.entry(request.deployment.clone()).or_default();

@@ -1,6 +1,8 @@
-//! A seeded simulation of the rules: several environments and pipelines, agents that fail and move,
-//! servers that fall silent, clocks that jump, gateways that lag, leaders that are deposed and
-//! people who interfere. The invariants are checked after every command.
+//! One seeded simulation of the rules: several environments and pipelines, agents that fail and
+//! move, servers that fall silent, clocks that jump, gateways that lag, leaders that are deposed
+//! and people who interfere. Each seed turns on some [features](features::Feature), such as
+//! migrations, a database and restores. Every invariant is checked after every command. When the
+//! faults stop, an operator follows the remedies, and the cluster must converge.
 //!
 //! To prove that the assertions work, tests plant bugs that the simulation must notice. A planted
 //! bug either disables a check in the rules, or bypasses the rules.
@@ -19,15 +21,21 @@
 //! | 10 one event per transition | `invariants` | `BuildArrow` | `TwoEvents` |
 //! | 11 releases, artifacts | `invariants/releases` | `ArtifactNeeded` | `Deleted`, `ChangedRelease` |
 //! | 12 no request fails, even without servers | `history/gateways`, `invariants/fleet` | `LastInstancesStay`, `LostInstancesLeave` | `EarlyDrain`, `EagerGateway`, `OwnGatewaysOnly` |
-//! | 13 effects that cannot be repeated | `tasks` | `TaskStartsOnce`, `TaskIdempotent` | |
+//! | 13 effects that cannot be repeated | `ledger`, `invariants/services` | `TaskStartsOnce`, `TaskIdempotent` | |
 //! | 14 only serving releases get traffic | `invariants/traffic` | `HealthyShare`, `WarmNeedsSplit` | `EarlyTraffic` |
 //! | 15 failed releases keep no traffic | `invariants/traffic` | | `LateWithdrawal`, `ForgottenWithdrawal`, `TrustedSuspect` |
-//! | 16 bound instances stay | `placement` | `DataStays` | |
-//! | 17 true health | `placement` | `ServicesCount` | |
-//! | drains without an outage | `placement` | `Handover` | |
-//! | accessories come first, and stay | `accessories` | `AccessoriesFirst` | |
-//! | database files go only with consent | `data_loss` | | |
-//! | images follow sources, releases keep layers | `images` | | |
+//! | 16 bound instances stay | `ledger` | `DataStays` | |
+//! | 17 true health | `invariants/services` | `ServicesCount` | |
+//! | 18 success is true | `invariants/outcomes` | `ReachesATarget` | |
+//! | 19 old copies are fenced | `history/old_copies`, `invariants/outcomes` | `OldCopyFenced`, `UsersFenced`, `RemovedStaysOut` | |
+//! | 20 desired states arrive | `history/fleet` | `ReleaseSize`, `SeparateFrames` | |
+//! | 21 the way back | `history/exercises` | `WayBack` | |
+//! | 22 remedies lead on | `history/operator` | `RestoredDataFound` | |
+//! | one order, one budget | `invariants/order` | | |
+//! | drains without an outage | `history/exercises` | `Handover` | |
+//! | accessories come first, and stay | `invariants/services` | `AccessoriesFirst` | |
+//! | database files go only with consent | `history/exercises`, `invariants/services` | | |
+//! | images follow sources, releases keep layers | `history/images`, `invariants/releases` | | |
 //! | time | `invariants/time` | `Clock`, `ClockConfirmation` | `WallClockAsMonotonic` |
 //! | newest reports | `invariants/fleet` | `ReportOrder` | `LateTruth` |
 //! | lost targets | `invariants/fleet` | `ConnectedIsNotLost` | |
@@ -73,6 +81,7 @@ use std::{
 
 use self::{
     coverage::{Arrow, HAPPENINGS, arrows},
+    features::{Feature, Features},
     history::History,
     plant::Plant,
 };
@@ -234,15 +243,16 @@ fn invariants_hold_in_every_history_and_everything_ends() {
     println!("happened: {happened:?}");
     println!("not seen: {missed:?}");
 
-    println!("never applied: {:?}", commands::never_applied(&seen.kinds));
+    // A few faults and commands are so rare that only a run of many histories reaches them.
+    let most = if count >= MANY { 0 } else { 2 };
+    let never = commands::never_applied(&seen.kinds);
+    assert!(count < HISTORIES || never.len() <= most, "commands never applied: {never:?}");
     let excused = commands::needlessly_excused(&seen.kinds);
     assert!(excused.is_empty(), "take these off the list of commands not simulated: {excused:?}");
 
     let unknown: Vec<_> = happened.keys().filter(|what| !HAPPENINGS.contains(what)).collect();
     assert!(unknown.is_empty(), "not in the list of what can happen: {unknown:?}");
     let never: Vec<_> = HAPPENINGS.iter().filter(|what| !happened.contains_key(*what)).collect();
-    // A few faults and actions are so rare that only a run of many histories reaches them.
-    let most = if count >= MANY { 0 } else { 2 };
     assert!(count < HISTORIES || never.len() <= most, "never happened: {never:?}");
 
     let least = if count >= MANY { 96 } else { 85 };
@@ -250,6 +260,27 @@ fn invariants_hold_in_every_history_and_everything_ends() {
         count < HISTORIES || share >= least,
         "only {share} % of the transitions were covered; not {missed:?}"
     );
+}
+
+#[test]
+fn one_history_holds_a_canary_a_migration_a_database_a_drain_a_rotation_and_a_restore() {
+    use Feature::{Accessory, Migrations, Placement, Restore, Secrets};
+    let features = Features::of(&[Migrations, Accessory, Placement, Secrets, Restore]);
+    let story = [
+        "traffic raised for a canary",
+        "migration run",
+        "accessory applied",
+        "target drained",
+        "secret rotated",
+        "cluster restored",
+    ];
+
+    let holds_all = |seed| {
+        let mut history = History::with_features(seed, None, features.clone());
+        assert_eq!(outcome(&mut history, 250), Ok(()), "seed {seed}");
+        story.iter().all(|what| history.happened.contains_key(what))
+    };
+    assert!((0..50).any(holds_all));
 }
 
 #[test]

@@ -282,7 +282,8 @@ impl Workload {
         let Some(current) = self.instances.iter_mut().find(|instance| instance.serves()) else {
             return;
         };
-        if host.hangs && host.random.chance(60) {
+        // Only a probe shows that a process hangs.
+        if host.hangs && current.port.is_some() && host.random.chance(60) {
             current.set(Process::Hung, host.ports);
             return self.to(Progress::Unhealthy);
         }

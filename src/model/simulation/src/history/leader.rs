@@ -4,9 +4,10 @@
 use roaring::RoaringBitmap;
 use swell_records::{
     command::{Action, ClusterAction},
-    fleet::EnvironmentAction,
+    fleet::{Environment, EnvironmentAction},
     gate::Gate,
     rollout::{BlockReason, Deployment, Rollout, RolloutAction, RolloutState, Verdict, WaitReason},
+    tables::key,
 };
 use swell_rules::{
     reconcile,
@@ -24,10 +25,17 @@ impl History {
         let elapsed = self.elapsed(rollout);
         let seen = Conditions::from_state(&self.world.tables, rollout, elapsed).unwrap();
         let next = next(&self.world.tables, rollout, &seen).unwrap();
-        if self.plant.is_none() {
+        if self.plant.is_none() && !self.has_window(rollout) {
             self.asleep.decided(&self.world.tables, rollout, &seen, &next)?;
         }
         Ok(state::with_plan(&self.world.tables, rollout, next))
+    }
+
+    /// Whether the environment of `rollout` has a freeze window. A window begins and ends with time
+    /// alone, a moment before the leader records that and wakes the rollout.
+    fn has_window(&self, rollout: &Rollout) -> bool {
+        let environment = self.world.tables.find::<Environment>(&key(rollout.environment.as_str()));
+        environment.is_some_and(|environment| !environment.policy.freeze_windows.is_empty())
     }
 
     /// Begins the rollouts that wait only for their plans. With faults, the leader is sometimes
@@ -92,7 +100,8 @@ impl History {
             Rollout::load(&self.world.tables, rollout.id).unwrap().as_ref() == Some(rollout);
         let rejected = self.rejected.clone();
         self.lead(action)?;
-        if is_current && self.plant.is_none() && self.rejected != rejected {
+        let is_foreseeable = self.plant.is_none() && !self.has_window(rollout);
+        if is_current && is_foreseeable && self.rejected != rejected {
             let rejection = self.trace.last_rejection().unwrap();
             return Err(format!("the step decided for {} was rejected: {rejection}", rollout.id));
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 use swell_records::{
+    change::Change,
     command::{Action, Command},
     event::EventKind,
     fleet::{
@@ -14,7 +15,7 @@ use swell_records::{
         },
     },
     rollout::Deployment,
-    tables::ReadTables,
+    tables::{ReadTables, Table},
 };
 use swell_rules::{assignment::DesiredReader, context::Applied};
 use swell_values::{
@@ -147,24 +148,29 @@ impl Checks {
     pub(super) fn note_affected(&mut self, history: &History, applied: &Applied) {
         use EventKind::{RolloutTargetsAssigned, RolloutTargetsReverted};
         let tables = &history.world.tables;
-        // What happens to one target can move instances to any other.
-        let has_placement = tables.records().any(|one: &Deployment| !one.placement.is_empty());
-        for event in &applied.events {
-            let affects_all = match &event.subject {
-                _ if event.kind.as_str().starts_with("instance.") => false,
-                Subject::Target(name) => {
-                    self.affected.extend(state::target_number(tables, name));
-                    has_placement
-                }
-                Subject::Environment(_) => true,
-                _ => {
-                    matches!(event.kind, RolloutTargetsAssigned | RolloutTargetsReverted)
-                        || event.kind.is_rollout_transition()
-                }
-            };
-            if affects_all {
-                self.affected.extend(state::targets(tables).into_iter().map(|it| it.index));
+        // An instance that has lost its place stops when its replacement serves, and a drained
+        // target leaves when its last instance has stopped. The event came when the move began.
+        let mut affects_all = applied.changes.iter().any(|change| match change {
+            Change::Deployment(deployment) => !deployment.placement.is_empty(),
+            Change::EnvironmentMembers(_) | Change::Removed(Table::EnvironmentMembers, _) => {
+                tables.records().any(|one: &Deployment| !one.placement.is_empty())
             }
+            _ => false,
+        });
+
+        for event in &applied.events {
+            match &event.subject {
+                _ if event.kind.as_str().starts_with("instance.") => {}
+                Subject::Target(name) => self.affected.extend(state::target_number(tables, name)),
+                Subject::Environment(_) => affects_all = true,
+                _ => {
+                    affects_all |= event.kind.is_rollout_transition()
+                        || matches!(event.kind, RolloutTargetsAssigned | RolloutTargetsReverted);
+                }
+            }
+        }
+        if affects_all {
+            self.affected.extend(state::targets(tables).into_iter().map(|target| target.index));
         }
     }
 
@@ -187,7 +193,9 @@ impl Checks {
                     target.info.name
                 ));
             }
-            let is_affected = self.affected.contains(&target.index);
+            // A fence ends with the target's own report.
+            let was_fenced = self.fenced.remove(target.index);
+            let is_affected = self.affected.contains(&target.index) || was_fenced;
             if self.desired.get(&target.index).is_some_and(|before| *before != desired)
                 && !is_affected
             {
@@ -201,6 +209,9 @@ impl Checks {
             self.desired.insert(target.index, desired);
         }
         self.affected.clear();
+        for deployment in history.world.tables.records::<Deployment>() {
+            self.fenced |= &deployment.fence.targets;
+        }
         Ok(())
     }
 

@@ -8,6 +8,7 @@
 mod availability;
 mod builds;
 mod fleet;
+mod order;
 mod outcomes;
 mod releases;
 mod rollouts;
@@ -77,6 +78,8 @@ pub struct Checks {
     /// Stragglers that were assigned the stable release while they served, and that have not been
     /// healthy since.
     caught_up: BTreeMap<Place, RoaringBitmap>,
+    /// The last batch of a restart of each deployment.
+    restart_batches: BTreeMap<DeploymentId, RoaringBitmap>,
     /// Targets that each rollout has reverted.
     reverted: BTreeMap<RolloutId, RoaringBitmap>,
     /// Targets that each rollout has changed.
@@ -105,6 +108,8 @@ pub struct Checks {
     desired: BTreeMap<u32, BTreeMap<DeploymentId, DesiredRelease>>,
     /// Targets whose desired state an event may have changed since the last comparison.
     affected: BTreeSet<u32>,
+    /// Targets that were fenced at the last comparison.
+    fenced: RoaringBitmap,
     /// Rollouts that changed their state with this command, and the new state.
     moved: Vec<(RolloutId, String)>,
 }
@@ -163,6 +168,7 @@ impl Checks {
         self.watch(history, command, applied)?;
         self.services(history, command)?;
         self.outcomes(history, command)?;
+        self.order(history, command)?;
         if matches!(command.action, Action::Artifact(_)) {
             self.needed_artifacts(history)?;
         }
