@@ -25,7 +25,7 @@ use swell_records::{
     restore::RestoreAction,
     server::{ServerAction, ServerInfo, Servers},
 };
-use swell_rules::detachment::has_stale_reports;
+use swell_rules::control_plane::detachment::has_stale_reports;
 use swell_security::{SealKey, ServerIdentity};
 use swell_system::{
     clock::unix_ms,

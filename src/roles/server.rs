@@ -20,7 +20,7 @@ use swell_integrations::{
 };
 use swell_raft::Node;
 use swell_repositories::{Commits, HostedRepositories, RaftPushSink, remove_stale_caches};
-use swell_rules::archive::decide::ArchiveSettings;
+use swell_rules::control_plane::archive::decide::ArchiveSettings;
 use swell_security::running_server;
 use swell_values::principal::Role;
 use swell_wire::interfaces::{GateClient, NotificationReceiver, Proposer, SessionSink};

@@ -19,7 +19,7 @@ use swell_http::denials::{Denials, anonymous};
 use swell_peers::Authenticator;
 use swell_raft::Node;
 use swell_records::{authority::Authority, identity::IdentityAction, server::Servers};
-use swell_rules::identity::peer::{self, PeerRefusal};
+use swell_rules::authentication::identity::peer::{self, PeerRefusal};
 use swell_security::{
     ServerIdentity,
     certificate::{PublicKey, claims},

@@ -7,7 +7,9 @@ use anyhow::{Result, anyhow};
 use futures::future::join_all;
 use swell_peers::{Channel, Method, PeerError};
 use swell_records::server::Servers;
-use swell_rules::{identity::peer::PeerRefusal, server::majority::successor};
+use swell_rules::{
+    authentication::identity::peer::PeerRefusal, control_plane::server::majority::successor,
+};
 use tokio::time::{sleep, timeout};
 
 use super::{full_disk, member::Member, misconfigured};

@@ -3,6 +3,9 @@
 //!
 //! Every path in product code counts as an import, in a `use` or elsewhere. A name that `lib.rs`
 //! re-exports counts as imported from the module that defines it.
+//!
+//! Most subjects of `rules` are mere folders. Each module in them counts as a top-level module
+//! (ADR 97).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +21,18 @@ const LIST: &str = "tests/architecture/circles_known.rs";
 
 /// The module name for the items that `lib.rs` or `main.rs` defines.
 const CRATE_ROOT: &str = "crate";
+
+/// The subjects of `rules` that only hold modules.
+const FOLDERS_OF_RULES: &[&str] = &[
+    "artifact",
+    "authentication",
+    "authorization",
+    "control_plane",
+    "monitoring",
+    "network",
+    "source",
+    "workload",
+];
 
 /// Maps each top-level module to those that it imports, with the file and line of one import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, (&'a str, usize)>>;
@@ -82,7 +97,19 @@ fn describe(crate_name: &str, graph: &Graph<'_>, circle: &BTreeSet<&str>) -> Vio
 }
 
 fn top_level(source: &Source) -> &str {
-    source.module.first().map_or(CRATE_ROOT, String::as_str)
+    module_below_folder(source).first().map_or(CRATE_ROOT, String::as_str)
+}
+
+/// The path of a file's module, without the folder of its subject. Empty for `lib.rs`, and for the
+/// file that lists a folder's modules.
+fn module_below_folder(source: &Source) -> &[String] {
+    if source.crate_name == "rules"
+        && let [first, below @ ..] = &source.module[..]
+        && FOLDERS_OF_RULES.contains(&first.as_str())
+    {
+        return below;
+    }
+    &source.module
 }
 
 fn graph_of<'a>(files: &[(&'a Source, Walk)]) -> Graph<'a> {
@@ -120,7 +147,8 @@ fn imported_module<'a>(
     for length in 1..=mention.names.len() {
         let file = match modules.resolve(&module, &mention.names[..length])? {
             Target::Item(file) => file,
-            Target::Module(file) if may_name_module && !files[file].0.module.is_empty() => file,
+            Target::Module(file) if module_below_folder(files[file].0).is_empty() => continue,
+            Target::Module(file) if may_name_module => file,
             Target::Module(_) => continue,
         };
         let to = top_level(files[file].0);
@@ -199,6 +227,27 @@ fn imports_in_one_direction_in_tests_and_within_a_module_pass() {
     ] {
         assert_eq!(planted(case, &[]), [""; 0], "{case:?}");
     }
+}
+
+/// The number of circles in `rules`, where `network::a` imports `rollout`, and that imports
+/// `network::b`.
+fn circles_through_a_folder(b: &str) -> usize {
+    let workspace = Workspace::planted(&[
+        ("src/model/rules/src/lib.rs", "pub mod network;\npub mod rollout;"),
+        ("src/model/rules/src/network/mod.rs", "pub mod a;\npub mod b;"),
+        ("src/model/rules/src/network/a.rs", "use crate::rollout::R;\npub struct A;"),
+        ("src/model/rules/src/network/b.rs", &format!("pub struct B;\n{b}")),
+        ("src/model/rules/src/rollout.rs", "use crate::network::b::B;\npub struct R;"),
+    ]);
+    assert_eq!(workspace.broken, []);
+    circles_but(&workspace, &[]).len()
+}
+
+#[test]
+fn modules_in_a_folder_of_the_rules_count_one_by_one() {
+    assert_eq!(circles_through_a_folder(""), 0);
+    assert_eq!(circles_through_a_folder("use super::a::A;"), 1);
+    assert_eq!(circles_through_a_folder("use crate::rollout::R;"), 1);
 }
 
 #[test]

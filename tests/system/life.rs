@@ -16,7 +16,7 @@ use nix::{
 use serde_json::{Value, json};
 use swell_artifacts::store::{ContentStore as _, Embedded, EmbeddedOptions};
 use swell_raft::{Node, Options};
-use swell_rules::release::retention::unnamed_content;
+use swell_rules::artifact::release::retention::unnamed_content;
 
 use crate::{
     changes::{Running, shims},

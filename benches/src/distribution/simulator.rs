@@ -11,7 +11,7 @@ use swell_distribution::selector::{
     ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, Outcome, Request, Selector, Source, UPLOAD_WAIT_MS,
     UPLOADS_MAX,
 };
-use swell_rules::distribution::Neighborhood;
+use swell_rules::artifact::distribution::Neighborhood;
 use swell_wire::distribution::{FetchRole, PieceSet, stall_spread_ms};
 
 /// The simulated time after which a run is abandoned.

@@ -38,7 +38,9 @@ use swell_records::{
     rollout::{Purpose, RolloutAction, RolloutHead},
     tables::{ReadTables as _, key},
 };
-use swell_rules::{archive::decide::ArchiveSettings, rollout::decide::start_or_reject};
+use swell_rules::{
+    control_plane::archive::decide::ArchiveSettings, rollout::decide::start_or_reject,
+};
 use swell_values::{
     digest::Digest,
     event_seq::EventSeq,

@@ -20,7 +20,9 @@ use crate::{
 use swell_artifacts::store::ContentStore;
 use swell_raft::{Leadership, Node};
 use swell_repositories::{Commits, HostedRepositories};
-use swell_rules::{archive::decide::ArchiveSettings, condition::Describe};
+use swell_rules::{
+    control_plane::archive::decide::ArchiveSettings, monitoring::condition::Describe,
+};
 use swell_values::ids::Epoch;
 use swell_wire::interfaces::{CertificateOrders, GateClient, NotificationReceiver};
 

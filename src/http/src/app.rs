@@ -290,7 +290,7 @@ impl App {
     /// Refuses a forbidden action before it causes work or takes space in the Raft log. The check
     /// that counts is repeated when the command is applied.
     pub async fn authorize(&self, caller: &Caller, action: &Action) -> Result<(), Problem> {
-        use swell_rules::authorization::check;
+        use swell_rules::authorization::permissions::check;
 
         if self.read_here(|view| Ok(check(view, &caller.0, action)?)).is_ok() {
             return Ok(());

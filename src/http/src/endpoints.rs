@@ -25,7 +25,7 @@ use crate::{
         single_sign_on, targets, task_attempts, tasks, teams, test_results, tokens, triggers, why,
     },
 };
-use swell_rules::access::Permission as P;
+use swell_rules::authorization::access::Permission as P;
 use swell_values::principal::Role;
 
 /// An endpoint that the OpenAPI document describes.

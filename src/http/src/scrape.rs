@@ -20,9 +20,9 @@ use swell_records::{
     token::next_machine_expiry,
 };
 use swell_rules::{
-    access::{Rights, Visible},
+    authorization::access::{Rights, Visible},
     build::queue::QueueStatus,
-    server::{health::Survey, majority::failure_tolerance},
+    control_plane::server::{health::Survey, majority::failure_tolerance},
 };
 use swell_system::{clock::unix_ms, metrics::Scrape};
 use swell_values::{

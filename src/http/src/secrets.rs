@@ -12,7 +12,7 @@ use swell_records::{
     rejection::RuleError,
     secret::{Content, NewVersion, Purpose, SecretAction},
 };
-use swell_rules::secret::access::{self, Granted};
+use swell_rules::workload::secret::access::{self, Granted};
 use swell_security::{IdentityError, SealKey};
 use swell_system::clock::unix_ms;
 use swell_values::{

@@ -14,7 +14,7 @@ use swell_records::{
     rollout::{Deployment, deployment_key},
     tables::{Key, KeyPart, ReadTables, SCAN_RECORDS_MAX, Scan, Table, TablesError, key},
 };
-use swell_rules::names::{self, Gateways, Participant};
+use swell_rules::network::service_names::{self, Gateways, Participant};
 use swell_values::ids::{DeploymentId, EnvironmentName, PipelineName};
 use swell_wire::names::{AddressUpdate, Names, TargetsChange, TargetsHash};
 
@@ -266,7 +266,8 @@ impl InEnvironment {
         gateways: &Gateways,
     ) -> SharedNames {
         let mut shared = SharedNames { names: gateways.listeners(), ..SharedNames::default() };
-        for (pipeline, own) in names::in_environment(&self.participants, services, gateways) {
+        for (pipeline, own) in service_names::in_environment(&self.participants, services, gateways)
+        {
             shared.names.deployments.insert(DeploymentId::new(&pipeline, name), Arc::new(own));
         }
 

@@ -22,7 +22,7 @@ use swell_records::{
     rollout::{Deployment, OpenRollout, Rollout},
     tables::{ReadTables, Scan, TablesError, key},
 };
-use swell_rules::assignment::{self, assigned_sets};
+use swell_rules::workload::assignment::{self, assigned_sets};
 use swell_values::{
     digest::Digest,
     ids::{

@@ -19,7 +19,7 @@ use swell_records::{
     rollout::RolloutHead,
     tables::{KeyPart, ReadTables, Table, TablesError, key},
 };
-use swell_rules::distribution::Neighborhood;
+use swell_rules::artifact::distribution::Neighborhood;
 use swell_values::{
     digest::Digest,
     ids::{EnvironmentName, RolloutId},

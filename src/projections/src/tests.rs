@@ -20,9 +20,9 @@ use swell_records::{
     tables::{MemoryTables, ReadTables, SCAN_RECORDS_MAX, Scan, Table, Tables, key},
 };
 use swell_rules::{
-    assignment::DesiredReader,
     context::Applied,
     testing::{FILE, World, artifact, commit, info, lost, phase_record},
+    workload::assignment::DesiredReader,
 };
 use swell_values::{digest::Digest, ids::*, testing::name, units::Millis};
 use swell_wire::desired::DesiredTarget;

@@ -15,7 +15,7 @@ use swell_records::{
     command::Action,
     server::{STATE_FORMAT, ServerAction, Servers},
 };
-use swell_rules::upgrade::{self, Age};
+use swell_rules::control_plane::upgrade::{self, Age};
 use swell_storage::{
     EventStore, StateStore, StorageError, View, checkpoint::SnapshotStore, log::RaftLog,
     state::StateDb,

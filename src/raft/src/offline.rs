@@ -15,7 +15,7 @@ use super::{
     types::{Entry, LogId, Membership, Vote},
 };
 use swell_records::{change::AppliedBatch, cluster::Cluster};
-use swell_rules::upgrade;
+use swell_rules::control_plane::upgrade;
 use swell_storage::{EventStore, StateStore, state::Applied};
 use swell_system::crash;
 

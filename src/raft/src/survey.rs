@@ -1,5 +1,5 @@
 //! Asks the servers for their health, and answers such requests. A survey needs no leader.
-//! `rules::server` evaluates the results.
+//! `rules::control_plane::server` evaluates the results.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,7 +7,7 @@ use futures::future::{join_all, ready};
 use serde::{Serialize, de::DeserializeOwned};
 use swell_peers::{Channel, Method, PeerError};
 use swell_records::{server::Servers, tables::TablesError};
-use swell_rules::server::health::{ServerReport, Survey};
+use swell_rules::control_plane::server::health::{ServerReport, Survey};
 use swell_values::{digest::Digest, event_seq::EventSeq};
 
 use crate::{history::CHAIN_HEAD, node::Node};

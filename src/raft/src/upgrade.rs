@@ -1,6 +1,6 @@
 //! Brings a server from the state of version 0.2.0 to the converted state, before it serves. One
 //! server converts, and the others receive its snapshot (docs/adr/0051-the-upgrade-from-0-1-0.md).
-//! `rules::upgrade` chooses that server, and knows what the conversion changes.
+//! `rules::control_plane::upgrade` chooses that server, and knows what the conversion changes.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ use super::{
 };
 use swell_peers::{Channel, Method, Peers};
 use swell_records::server::{STATE_FORMAT, Servers};
-use swell_rules::upgrade::election::{Decision, Standing, decide};
+use swell_rules::control_plane::upgrade::election::{Decision, Standing, decide};
 use swell_system::files::{Survives, replace};
 use swell_values::event_seq::EventSeq;
 

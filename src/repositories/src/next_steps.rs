@@ -11,8 +11,8 @@ use swell_records::{
     tables::{ReadTables, Scan, TablesError},
 };
 use swell_rules::{
-    access::{Permission, Resource, Rights},
-    tags::{TAGS_READ_MAX, tag_name},
+    authorization::access::{Permission, Resource, Rights},
+    source::tags::{TAGS_READ_MAX, tag_name},
 };
 use swell_values::{
     ids::{PipelineName, RepositoryName},

@@ -10,7 +10,7 @@ use swell_records::{
     rejection::Rejection,
     repository::{Bundle, BundleRange, CommitId, RefUpdate},
 };
-use swell_rules::repository::REF_UPDATES_MAX;
+use swell_rules::source::repository::REF_UPDATES_MAX;
 use swell_values::{
     digest::Digest,
     ids::RepositoryName,

@@ -13,8 +13,8 @@ use swell_records::{
     tables::{ReadTables, TablesError},
 };
 use swell_rules::{
-    accessory::{AccessoryStatus, Standing, compare, statuses},
-    detachment::Comparison,
+    control_plane::detachment::Comparison,
+    workload::accessory::{AccessoryStatus, Standing, compare, statuses},
 };
 use swell_values::ids::{DeploymentId, EnvironmentName, PipelineName};
 

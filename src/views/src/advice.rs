@@ -2,7 +2,7 @@
 
 use swell_api::remedy;
 use swell_records::remedy::Remedy;
-use swell_rules::failing_requests::Advice;
+use swell_rules::monitoring::failing_requests::Advice;
 
 /// The cause that `advice` names, and `remedies`, in one sentence. None if there is neither.
 pub(crate) fn hint(advice: Option<&Advice>, remedies: &[Remedy]) -> Option<String> {

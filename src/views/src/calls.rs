@@ -6,7 +6,9 @@ use swell_records::{
     rollout::{Deployment, deployment_key},
     tables::{ReadTables, TablesError},
 };
-use swell_rules::names::{CallObstacle, Gateways, Participant, check_caller, exposures};
+use swell_rules::network::service_names::{
+    CallObstacle, Gateways, Participant, check_caller, exposures,
+};
 use swell_values::service::ServiceKey;
 
 /// `None` if `service` has no name.

@@ -1,7 +1,7 @@
 //! Explains how a detached deployment differs from its targets.
 
 use swell_api::{fleet::detachment::DetachmentView, reason::targets};
-use swell_rules::detachment::{Comparison, Difference, StoppedJobs};
+use swell_rules::control_plane::detachment::{Comparison, Difference, StoppedJobs};
 use swell_values::ids::ReleaseId;
 
 /// The view of a detached deployment, whose remedies have the words `hint`.

@@ -15,7 +15,7 @@ use swell_records::{
     rollout::{Deployment, PastRollout, Quarantined, default_goal},
     tables::{ReadTables, TablesError},
 };
-use swell_rules::detachment::Comparison;
+use swell_rules::control_plane::detachment::Comparison;
 use swell_wire::routing::traffic::RecentTotals;
 
 use crate::{
@@ -68,7 +68,10 @@ pub(crate) fn sharing_warnings<T: ReadTables>(
              or confirm it with `swell env edit {name} --share-with {other}`"
         )
     };
-    Ok(swell_rules::sharing::unconfirmed(tables, environment)?.into_iter().map(warning).collect())
+    Ok(swell_rules::authorization::shared_targets::unconfirmed(tables, environment)?
+        .into_iter()
+        .map(warning)
+        .collect())
 }
 
 /// The view of one deployment. `connected` is the set of all targets whose agents are

@@ -25,7 +25,9 @@ use swell_records::{
     },
     tables::{ReadTables, TablesError},
 };
-use swell_rules::{failing_requests::Advice, health::DeploymentHealth, remedy::for_health};
+use swell_rules::monitoring::{
+    failing_requests::Advice, health::DeploymentHealth, remedy::for_health,
+};
 use swell_values::ids::DeploymentId;
 
 use crate::{

@@ -7,7 +7,7 @@ use swell_api::{
     open::Open,
 };
 use swell_records::server::{Server, ServerState};
-use swell_rules::server::{
+use swell_rules::control_plane::server::{
     health::{ServerProblem, Survey},
     majority::failure_tolerance,
 };

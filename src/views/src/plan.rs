@@ -15,12 +15,14 @@ use swell_records::{
     task::TaskHistory,
 };
 use swell_rules::{
-    data_at_risk::lost_by_rollout,
-    placement::{ReleaseChange, release_changes},
-    policy::{approvals_needed, check_request, time_for},
+    authorization::policy::{approvals_needed, check_request, time_for},
     rollout::{
         plan::{Timing, least_duration, least_rollback_duration, wave_deadline},
         planning::PlannedRollout,
+    },
+    workload::{
+        data_at_risk::lost_by_rollout,
+        placement::{ReleaseChange, release_changes},
     },
 };
 use swell_values::{

@@ -7,8 +7,8 @@ use swell_records::{
     tables::{ReadTables, TablesError},
 };
 use swell_rules::{
-    access::Visible,
-    secret::access::{Replacement, Usage, replacements},
+    authorization::access::Visible,
+    workload::secret::access::{Replacement, Usage, replacements},
 };
 
 /// The part of `secret` that concerns visible pipelines. None if there is no such part.

@@ -5,7 +5,7 @@ use swell_records::{
     rollout::{Deployment, SAMPLE_NAMES_MAX},
     tables::{ReadTables, TablesError},
 };
-use swell_rules::{health::ServiceHealth, placement::data_targets};
+use swell_rules::{monitoring::health::ServiceHealth, workload::placement::data_targets};
 use swell_values::ids::ServiceName;
 
 use crate::targets::target_set;

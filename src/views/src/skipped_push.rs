@@ -31,7 +31,7 @@ pub fn skipped_pushes(
         let Some(reason) = skipped else { continue };
         let now: Option<Ref> = tables.get(&key(repository.as_str()).then(git_ref.as_str()))?;
         // The ref of an annotated tag names the tag's own object.
-        let is_tag = swell_rules::tags::tag_name(&git_ref).is_some();
+        let is_tag = swell_rules::source::tags::tag_name(&git_ref).is_some();
         let Some(now) = now.filter(|now| is_tag || now.commit == commit) else { continue };
         let commit = commit.to_string();
         let pushed_at = now.moved_at.0;

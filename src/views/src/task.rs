@@ -5,7 +5,7 @@ use swell_records::{
     tables::{ReadTables, TablesError},
     task::TaskRun,
 };
-use swell_rules::task::decide::{TaskWait, waits_for};
+use swell_rules::workload::task::decide::{TaskWait, waits_for};
 
 /// The view of `run`.
 pub fn task_view<T: ReadTables>(tables: &T, run: TaskRun) -> Result<TaskView, TablesError> {

@@ -12,7 +12,7 @@ use swell_records::{
     team::{Grant, Grantee, Owned, Scope, ServiceAccount, Team},
     token::TokenByName,
 };
-use swell_rules::team::apply::owned_by;
+use swell_rules::authorization::team::apply::owned_by;
 
 /// A team with its members and with what it owns.
 pub fn team_view<T: ReadTables>(tables: &T, team: Team) -> Result<TeamView, TablesError> {

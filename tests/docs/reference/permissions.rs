@@ -2,7 +2,7 @@
 //! change of the decision fails the test until someone has read the difference.
 
 use swell_records::team::{Grant, Grantee, Scope, TeamRole};
-use swell_rules::access::{Facts, Holder, Owner, Permission, decide};
+use swell_rules::authorization::access::{Facts, Holder, Owner, Permission, decide};
 use swell_values::principal::Role;
 
 use super::text::{capitalized, code, table};

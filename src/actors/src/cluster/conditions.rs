@@ -1,5 +1,5 @@
-//! Observes what is not in the state, and records the conditions that last. `rules::condition`
-//! makes every decision.
+//! Observes what is not in the state, and records the conditions that last.
+//! `rules::monitoring::condition` makes every decision.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,9 @@ use swell_records::{
     repository::{Bundle, Repository},
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
-use swell_rules::condition::{ConditionTracker, LeaderObservations, find_in_state, find_observed};
+use swell_rules::monitoring::condition::{
+    ConditionTracker, LeaderObservations, find_in_state, find_observed,
+};
 use swell_values::{ids::RepositoryName, subject::Subject, units::Millis};
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);

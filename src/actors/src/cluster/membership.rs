@@ -13,7 +13,7 @@ use swell_records::{
     cluster::Cluster,
     server::{ServerAction, Servers},
 };
-use swell_rules::server::{
+use swell_rules::control_plane::server::{
     decide::{MembershipStep, RaftMembers, needs_health, next_step},
     health::diverged,
 };
@@ -25,7 +25,7 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 
-/// Takes the steps that `rules::server::decide` returns.
+/// Takes the steps that `rules::control_plane::server::decide` returns.
 pub(crate) struct MembershipReconciler;
 
 impl Reconciler for MembershipReconciler {

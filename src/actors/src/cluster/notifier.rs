@@ -20,7 +20,7 @@ use swell_records::{
     notification::{NotificationCursor, Topic},
     tables::{ReadTables as _, key},
 };
-use swell_rules::notification::{NotificationBatch, coalesce};
+use swell_rules::monitoring::notification::{NotificationBatch, coalesce};
 use swell_system::{backoff::Backoff, clock::unix_ms};
 use swell_values::{event_seq::EventSeq, units::Timestamp};
 use swell_wire::interfaces::NotificationReceiver;

@@ -1,5 +1,6 @@
 //! Moves old records and events from state and the event log into the archive, and merges the
-//! archive's segments. `rules::archive::decide` decides what is due, and how much to move at once.
+//! archive's segments. `rules::control_plane::archive::decide` decides what is due, and how much to
+//! move at once.
 //!
 //! Each step writes an object to the content store, and then proposes the command that refers to
 //! it. A crash in between leaves an unreferenced object, which the content sweep deletes. Repeating
@@ -37,7 +38,7 @@ use swell_records::{
     rollout::Rollout,
     tables::{Archivable, ReadTables, TablesError, key},
 };
-use swell_rules::archive::decide::{
+use swell_rules::control_plane::archive::decide::{
     ArchiveSettings, EntryDecision, Merge, RecordStep, decide_entry, events_to_seal, next_merge,
     next_record_step,
 };

@@ -14,7 +14,7 @@ use crate::{
 use swell_artifacts::store::{ContentStore, StoreError};
 use swell_raft::Node;
 use swell_records::{cluster::Cluster, command::Action, release::ArtifactAction};
-use swell_rules::release::retention::{deleted_among, expired_artifacts, without_layers};
+use swell_rules::artifact::release::retention::{deleted_among, expired_artifacts, without_layers};
 use swell_values::digest::Digest;
 
 /// How often the leader looks for artifacts that have expired.

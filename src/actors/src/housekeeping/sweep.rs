@@ -23,7 +23,7 @@ use swell_records::{
     cluster::Cluster,
     tables::{ReadTables as _, Scan, TablesError},
 };
-use swell_rules::release::retention::unnamed_content;
+use swell_rules::artifact::release::retention::unnamed_content;
 use swell_values::{digest::Digest, subject::Subject, units::Millis};
 use swell_wire::{content::sweep_interval, interfaces::ProposeError};
 

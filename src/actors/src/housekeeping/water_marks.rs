@@ -21,7 +21,7 @@ use swell_records::{
     command::Action,
     release::ArtifactAction,
 };
-use swell_rules::release::retention::evictable_artifacts;
+use swell_rules::artifact::release::retention::evictable_artifacts;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -1,5 +1,5 @@
-//! The actor of one pipeline. It considers each push to the pipeline's repository. `rules::push`
-//! decides which pushes are built.
+//! The actor of one pipeline. It considers each push to the pipeline's repository.
+//! `rules::source::push` decides which pushes are built.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use swell_records::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     trigger::default_ref,
 };
-use swell_rules::{
+use swell_rules::source::{
     push::{MovedRef, moved_refs},
     tags::{predates, tag_name},
 };

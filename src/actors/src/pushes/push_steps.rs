@@ -12,7 +12,9 @@ use swell_records::{
     pipeline::{Pipeline, PipelineAction, SkipReason},
     repository::CommitId,
 };
-use swell_rules::push::{MovedRef, PushDecision, decide_unread_push, decide_unreadable_push};
+use swell_rules::source::push::{
+    MovedRef, PushDecision, decide_unread_push, decide_unreadable_push,
+};
 use swell_values::principal::Principal;
 
 /// The actor in whose name pushes are considered.

@@ -1,5 +1,5 @@
-//! Handles the tags that moved: reads their pipeline files, and proposes what `rules::tags` plans.
-//! Hosted and remote repositories share these steps.
+//! Handles the tags that moved: reads their pipeline files, and proposes what `rules::source::tags`
+//! plans. Hosted and remote repositories share these steps.
 
 use crate::{
     pushes::push_steps::{ACTOR, request_build},
@@ -7,7 +7,7 @@ use crate::{
 };
 use swell_git::GitError;
 use swell_records::{build::Resources, pipeline::Pipeline};
-use swell_rules::{
+use swell_rules::source::{
     push::MovedRef,
     tags::{TagPlan, is_bulk, plan, plan_for_old, wanted_build},
 };

@@ -24,7 +24,7 @@ use swell_records::{
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
     trigger::{Trigger, TriggerAction},
 };
-use swell_rules::{
+use swell_rules::source::{
     push::MovedRef,
     tags::plan_for_old,
     trigger::refs::{Comparison, compare, waits},

@@ -20,7 +20,9 @@ use swell_artifacts::store::ContentStore;
 use swell_raft::{Node, View};
 use swell_records::command::{Action, Outcome};
 use swell_repositories::{Commits, HostedRepositories};
-use swell_rules::{archive::decide::ArchiveSettings, condition::Describe};
+use swell_rules::{
+    control_plane::archive::decide::ArchiveSettings, monitoring::condition::Describe,
+};
 use swell_values::{ids::Epoch, principal::Principal};
 use swell_wire::interfaces::{
     CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer,
@@ -224,7 +226,7 @@ pub(crate) mod tests {
         rollout::QueryError,
     };
     use swell_repositories::RaftPushSink;
-    use swell_rules::{testing::info, trigger::testing::AnyStatus};
+    use swell_rules::{source::trigger::testing::AnyStatus, testing::info};
     use swell_values::units::Millis;
 
     const WAIT_MAX: Duration = Duration::from_secs(20);

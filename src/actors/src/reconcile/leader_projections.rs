@@ -18,7 +18,7 @@ use swell_records::{
     rollout::{Deployment, deployment_key},
     tables::{KeyPart, ReadTables, Scan, Table, TablesError},
 };
-use swell_rules::{reconcile::has_steps, rollout::decide::ChangedInputs};
+use swell_rules::{rollout::decide::ChangedInputs, workload::reconcile::has_steps};
 use swell_values::{
     ids::{BuildId, DeploymentId, PipelineName, RolloutId},
     subject::Subject,

@@ -1,5 +1,5 @@
 //! Attaches the deployments of a restored cluster whose targets run what the state says.
-//! `rules::detachment` decides which those are.
+//! `rules::control_plane::detachment` decides which those are.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::reconcile::{
     leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
 };
 use swell_records::restore::RestoreAction;
-use swell_rules::detachment::attachable;
+use swell_rules::control_plane::detachment::attachable;
 
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 

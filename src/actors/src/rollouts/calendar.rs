@@ -15,7 +15,7 @@ use swell_records::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
     task::{OpenTask, TaskAction, TaskHistory, TaskRun},
 };
-use swell_rules::task::{decide::due_step, release_of_jobs};
+use swell_rules::workload::task::{decide::due_step, release_of_jobs};
 use swell_system::cron::{CronError, next_time, window_at};
 use swell_values::{ids::DeploymentId, units::Timestamp};
 use swell_wire::interfaces::ProposeError;

@@ -1,5 +1,5 @@
 //! Records which deployments fail their users' requests, based on the last minute at every gateway.
-//! `rules::failing_requests::failing_change` makes the decision.
+//! `rules::monitoring::failing_requests::failing_change` makes the decision.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,7 +10,7 @@ use swell_records::{
     rollout::{Deployment, deployment_key},
     tables::{ReadTables as _, Scan},
 };
-use swell_rules::failing_requests::failing_change;
+use swell_rules::monitoring::failing_requests::failing_change;
 use swell_values::ids::{EnvironmentName, PipelineName};
 use swell_wire::interfaces::SessionSink as _;
 

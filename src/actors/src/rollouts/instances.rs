@@ -1,9 +1,9 @@
 //! Maintains instances outside rollouts: restarts, stragglers, moves, healing, rotations and warm
-//! releases. `rules::reconcile` makes all decisions, including when to look again.
+//! releases. `rules::workload::reconcile` makes all decisions, including when to look again.
 
 use std::time::Duration;
 
-use swell_rules::reconcile::{self, Clocks, Now};
+use swell_rules::workload::reconcile::{self, Clocks, Now};
 use swell_values::units::Millis;
 use swell_wire::interfaces::ProposeError;
 

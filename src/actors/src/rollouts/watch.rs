@@ -1,5 +1,5 @@
 //! Takes the readings for the watch after a switch and after a flag's change.
-//! `rules::rollout::watch` and `rules::flag::watch` decide what follows from them.
+//! `rules::rollout::watch` and `rules::workload::flag::watch` decide what follows from them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,12 +9,12 @@ use swell_records::{
     tables::{ReadTables as _, TablesError, key},
 };
 use swell_rules::{
-    flag::watch::next_flag_step,
-    rise::Rise,
+    monitoring::failure_rise::Rise,
     rollout::{
         checks::compare,
         watch::{WatchReading, WatchTimers, next_watch_step},
     },
+    workload::flag::watch::next_flag_step,
 };
 use swell_values::{ids::DeploymentId, units::Millis};
 use swell_wire::{

@@ -22,7 +22,7 @@ use swell_records::{
     repository::CommitId,
 };
 use swell_repositories::HostedRepositories;
-use swell_rules::{
+use swell_rules::source::{
     pipeline::affected::AffectedFiles,
     push::{MovedRef, PushDecision, PushedFile},
 };

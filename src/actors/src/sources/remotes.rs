@@ -21,7 +21,7 @@ use swell_records::{
         status::{PendingStatus, StatusFailure, StatusSender},
     },
 };
-use swell_rules::trigger::refs::PULL_REQUEST_REFS;
+use swell_rules::source::trigger::refs::PULL_REQUEST_REFS;
 use swell_values::ids::SecretName;
 
 /// Number of groups into which hosts are hashed. Each group has its own request slots, so an
@@ -215,8 +215,8 @@ mod tests {
     use swell_git::GitSettings;
     use swell_records::tables::key;
     use swell_rules::{
+        source::trigger::testing::AnyStatus,
         testing::{FILE, World},
-        trigger::testing::AnyStatus,
     };
 
     const URL: &str = "https://forge.example/team/shop.git";

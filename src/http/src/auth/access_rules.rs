@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use hyper::Method;
 
 use crate::limits::request_classes::RequestClass;
-use swell_rules::access::Permission;
+use swell_rules::authorization::access::Permission;
 use swell_values::principal::Role;
 
 /// The credential that an endpoint requires.

@@ -9,7 +9,7 @@ use axum::extract::FromRequestParts;
 use hyper::http::request::Parts;
 
 use crate::problem::Problem;
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 
 /// The caller's rights, with which a handler filters its answer.
 pub struct CallerRights(pub Arc<Rights>);

@@ -21,7 +21,7 @@ use swell_records::{
     tables::{ReadTables, TablesError, key},
     token::{BrowserSession, Token, TokenAction},
 };
-use swell_rules::token::holder::limit_to_holder;
+use swell_rules::authentication::token::holder::limit_to_holder;
 use swell_values::{
     ids::TokenId,
     principal::Principal,

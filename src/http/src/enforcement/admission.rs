@@ -10,7 +10,7 @@ use crate::{
     app::App, auth::caller::Caller, enforcement::authentication::token_of, problem::Problem,
 };
 use swell_records::token::{Denial, Grant};
-use swell_rules::token::admission::{Mismatch, admit_agent, admit_gateway};
+use swell_rules::authentication::token::admission::{Mismatch, admit_agent, admit_gateway};
 use swell_values::principal::Principal;
 use swell_wire::{
     interfaces::{Link, Outgoing},

@@ -24,7 +24,7 @@ use swell_records::{
     tables::key,
     token::{Credential, Denial, Token},
 };
-use swell_rules::token::proof::{Finding, Proof, Usage};
+use swell_rules::authentication::token::proof::{Finding, Proof, Usage};
 use swell_security::tokens;
 use swell_values::{
     principal::{Origin, Principal},

@@ -30,7 +30,7 @@ use crate::{
 };
 use swell_raft::View;
 use swell_repositories::HostedRepositories;
-use swell_rules::access::{Permission, Resource, Rights};
+use swell_rules::authorization::access::{Permission, Resource, Rights};
 use swell_values::principal::Principal;
 
 /// Minimum interval between two checks of an open stream.

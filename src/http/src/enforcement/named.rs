@@ -14,7 +14,7 @@ use crate::{
     problem::Problem,
 };
 use swell_records::{archive::ArchiveKind, build::Build, rejection::Rejection, rollout::Rollout};
-use swell_rules::access::Resource;
+use swell_rules::authorization::access::Resource;
 use swell_values::{
     ids::{EnvironmentName, IdError},
     subject::Subject,

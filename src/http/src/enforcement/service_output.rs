@@ -11,7 +11,7 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use serde_json::{Map, Value};
 
 use crate::{app::App, problem::Problem};
-use swell_rules::access::{Permission, Resource, Rights};
+use swell_rules::authorization::access::{Permission, Resource, Rights};
 
 /// The field by which a `TargetFailureView` is recognized.
 const OF_FAILURE: &str = "output_blob";

@@ -26,7 +26,7 @@ use swell_records::{
     rollout::{Rollout, RolloutHead},
     tables::{ReadTables, TablesError, key},
 };
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 use swell_values::{event_seq::EventSeq, ids::PipelineName, subject::Subject, units::Timestamp};
 
 /// The error code for a request that has reached its limit on archive reads.

@@ -17,7 +17,7 @@ use crate::{
 use swell_api::event::{EventView, Only};
 use swell_artifacts::segments::events::Wanted;
 use swell_records::event::Event;
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 use swell_values::{event_seq::EventSeq, ids::PipelineName, subject::Subject, units::Timestamp};
 
 /// Maximum number of events that one read returns while a page is filled.

@@ -20,7 +20,7 @@ use hyper::StatusCode;
 use swell_artifacts::segments::events::Wanted;
 use swell_projections::event_tail::{EncodedEvent, Read};
 use swell_records::event::Event;
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 use swell_values::{event_seq::EventSeq, subject::Subject};
 
 /// Maximum number of events that one read returns.

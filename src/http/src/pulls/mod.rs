@@ -30,7 +30,7 @@ pub(crate) use self::{
 use crate::problem::Problem;
 use swell_artifacts::image::PullProgress;
 use swell_peers::{Channel, Method};
-use swell_rules::image::pulls::{Availability, PullPlan, availability};
+use swell_rules::artifact::image::pulls::{Availability, PullPlan, availability};
 use swell_values::{ids::PipelineName, image::ImageName};
 use swell_wire::build::images::ImageStatus;
 

@@ -14,7 +14,7 @@ use swell_records::{
     registry::{Registry, RegistryAction},
     secret::Purpose,
 };
-use swell_rules::image::pulls::{Availability, PullPlan, availability};
+use swell_rules::artifact::image::pulls::{Availability, PullPlan, availability};
 use swell_values::{
     ids::PipelineName,
     image::{Image, ImageName, Version},

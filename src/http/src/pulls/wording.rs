@@ -1,6 +1,6 @@
 //! Says why an image is missing, and which commands provide it.
 
-use swell_rules::image::{
+use swell_rules::artifact::image::{
     pulls::NotPulled,
     quota::{TEAM_BYTES_MAX, TEAM_IMAGES_MAX},
 };

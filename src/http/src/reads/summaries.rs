@@ -20,9 +20,9 @@ use swell_records::{
     tables::{ReadTables, Scan, key},
 };
 use swell_rules::{
-    access::Rights,
-    condition::notices::{bad_end, failed_build, needs_repair},
+    authorization::access::Rights,
     fleet::map::FleetMap,
+    monitoring::condition::notices::{bad_end, failed_build, needs_repair},
 };
 use swell_values::{
     ids::{PipelineName, RolloutId},
@@ -159,7 +159,7 @@ fn all_pipelines(view: &View, waits: &Waits, now: Timestamp) -> Result<AllPipeli
                 if has_failed && !needs_repair(view, deployment, id)? {
                     continue;
                 }
-                let remedies = swell_rules::remedy::for_deployment(view, deployment)?;
+                let remedies = swell_rules::monitoring::remedy::for_deployment(view, deployment)?;
                 conditions.push(ConditionView::rollout(kind, &rollout, shown.waits_for, remedies));
             }
         }

@@ -32,8 +32,8 @@ use swell_records::{
     tables::{Key, ReadTables, key},
 };
 use swell_rules::{
-    access::Rights,
-    token::{may_download, may_download_for},
+    authentication::token::{may_download, may_download_for},
+    authorization::access::Rights,
 };
 use swell_values::{digest::Digest, principal::Role, subject::Subject};
 use swell_wire::distribution::ArtifactRef;

@@ -23,7 +23,7 @@ use swell_artifacts::{
 };
 use swell_pipeline_file::BuiltImage;
 use swell_records::build::BuildAction;
-use swell_rules::{build::assignment::assigned_build, image::built::known_layers};
+use swell_rules::{artifact::image::built::known_layers, build::assignment::assigned_build};
 use swell_values::{
     digest::Digest,
     image::{LAYERS_MAX, Layer},

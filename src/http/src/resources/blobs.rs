@@ -24,7 +24,7 @@ use swell_records::{
     rollout::Rollout,
     tables::{ReadTables as _, key},
 };
-use swell_rules::access::{Permission, Resource, Rights};
+use swell_rules::authorization::access::{Permission, Resource, Rights};
 use swell_values::digest::Digest;
 
 /// The largest blob, in bytes.

@@ -30,7 +30,7 @@ use swell_records::{
     tables::{ReadTables, Scan, key},
 };
 use swell_repositories::{FoundCommit, ResolveError};
-use swell_rules::{build::queue::expected_resources, tags::tag_name};
+use swell_rules::{build::queue::expected_resources, source::tags::tag_name};
 use swell_values::{
     ids::{BuildId, PipelineName},
     subject::Subject,

@@ -14,7 +14,7 @@ use swell_records::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
     token::next_machine_expiry,
 };
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 use swell_system::clock::unix_ms;
 use swell_values::{
     principal::{Principal, Role},

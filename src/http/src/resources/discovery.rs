@@ -24,8 +24,8 @@ use swell_records::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
 use swell_rules::{
-    access::{Permission, Resource, Visible},
-    instances::answering_on,
+    authorization::access::{Permission, Resource, Visible},
+    network::instance_addresses::answering_on,
 };
 use swell_values::{
     ids::{PortName, ReleaseId},

@@ -14,7 +14,7 @@ use crate::{
 };
 use swell_api::fleet::map::{FleetLayoutView, FleetMapView, MapQuery};
 use swell_records::{pipeline::Pipeline, tables::key};
-use swell_rules::access::{Permission, Resource};
+use swell_rules::authorization::access::{Permission, Resource};
 use swell_values::subject::Subject;
 
 /// Shows the zone of every target. Fetch the layout again when `layout` in the fleet map differs

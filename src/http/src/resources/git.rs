@@ -16,7 +16,7 @@ use crate::{
     problem::Problem,
 };
 use swell_repositories::Access;
-use swell_rules::access::{Permission, Resource};
+use swell_rules::authorization::access::{Permission, Resource};
 use swell_values::{
     ids::{IdError, RepositoryName},
     principal::Role,

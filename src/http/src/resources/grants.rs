@@ -17,7 +17,7 @@ use swell_records::{
     tables::{Key, key},
     team::{Grant, Grantee, Scope, TeamAction},
 };
-use swell_rules::access::{Permission, Resource};
+use swell_rules::authorization::access::{Permission, Resource};
 use swell_views::team::{grant_view, grant_views};
 
 /// Lists the grants on everything that the caller can see, by grantee.

@@ -34,7 +34,7 @@ use swell_records::{
     token::Denial,
     trigger::{ForgeEvent, Provider, TriggerAction},
 };
-use swell_rules::trigger::{
+use swell_rules::source::trigger::{
     delivery::{self, Delivery},
     hook::{Hook, Reach, concerned, secrets_of},
 };

@@ -18,8 +18,8 @@ use crate::{
 };
 use swell_pipeline_file::PipelineFile;
 use swell_rules::{
+    artifact::image::pulls::{Availability, availability},
     build::assignment::assigned_build,
-    image::pulls::{Availability, availability},
 };
 use swell_system::clock::unix_ms;
 use swell_values::{

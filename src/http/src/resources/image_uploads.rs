@@ -14,7 +14,7 @@ use swell_artifacts::{
     store::ByteStream,
 };
 use swell_pipeline_file::PipelineFile;
-use swell_rules::image::{pulls::plan_for, upload};
+use swell_rules::artifact::image::{pulls::plan_for, upload};
 use swell_values::{
     ids::PipelineName,
     image::{Image, ImageName, architecture},

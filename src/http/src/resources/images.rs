@@ -29,10 +29,12 @@ use swell_records::{
     tables::{Key, key},
 };
 use swell_rules::{
-    access::{Permission, Resource, Rights, team_of_image_name},
+    artifact::image::pulls::plan,
+    authorization::{
+        access::{Permission, Resource, Rights, team_of_image_name},
+        ownership,
+    },
     build::assignment::assigned_build,
-    image::pulls::plan,
-    ownership,
 };
 use swell_values::{
     digest::Digest,

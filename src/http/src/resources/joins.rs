@@ -25,7 +25,7 @@ use swell_records::{
     server::Servers,
     token::{Credential, Denial, JoinTerms},
 };
-use swell_rules::identity::join::Join;
+use swell_rules::authentication::identity::join::Join;
 use swell_security::{JoinToken, certificate::PublicKey, tokens};
 use swell_values::{
     ids::TokenId,

@@ -31,8 +31,8 @@ use swell_records::{
 };
 use swell_rules::{
     apply,
-    lifecycle::{Leftovers, consequences},
-    pipeline::access_apply::check_access_edit,
+    control_plane::lifecycle::{Leftovers, consequences},
+    source::pipeline::access_apply::check_access_edit,
 };
 use swell_values::{
     ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},

@@ -22,7 +22,7 @@ use swell_records::{
     rejection::Rejection,
     server::{ServerAction, ServerRejection, Servers},
 };
-use swell_rules::{apply::dry_run, server::majority::successor};
+use swell_rules::{apply::dry_run, control_plane::server::majority::successor};
 use swell_values::{event_seq::EventSeq, ids::ServerName, subject::Subject};
 use swell_views::members::members_view;
 

@@ -22,7 +22,7 @@ use swell_records::{
     tables::{Key, ReadTables, Scan, key},
     team::Owned,
 };
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 use swell_values::ids::PipelineName;
 use swell_views::{
     accessory::accessory_views,

@@ -15,7 +15,7 @@ use swell_records::{
     release::Artifact,
     tables::{ReadTables as _, key},
 };
-use swell_rules::distribution::patch_base;
+use swell_rules::artifact::distribution::patch_base;
 use swell_values::digest::Digest;
 use swell_wire::distribution::{ArtifactRef, BASES_MAX, PatchOffer, PatchRequest};
 

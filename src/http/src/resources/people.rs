@@ -22,7 +22,7 @@ use swell_records::{
     person::{IdentityProvider, Person, PersonAction},
     tables::{Key, key},
 };
-use swell_rules::token::holder::current_role;
+use swell_rules::authentication::token::holder::current_role;
 use swell_values::units::Millis;
 
 /// Reads the provider's settings, or fails if there is no provider.

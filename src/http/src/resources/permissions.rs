@@ -4,7 +4,7 @@ use axum::{Json, extract::State};
 
 use crate::{app::App, auth::rights::CallerRights, input::Params, problem::Problem};
 use swell_api::access::permission::{PermissionQuery, PermissionsView};
-use swell_rules::access::{Permission, Resource};
+use swell_rules::authorization::access::{Permission, Resource};
 
 /// Shows what the caller may do with a team, a pipeline or a deployment, or else with the cluster.
 #[utoipa::path(

@@ -19,7 +19,7 @@ use swell_records::{
     tables::{Key, key},
 };
 use swell_rules::{
-    access::{Permission, Resource, Rights},
+    authorization::access::{Permission, Resource, Rights},
     rollout::placement::placement_at,
 };
 use swell_values::{

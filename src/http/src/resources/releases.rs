@@ -25,7 +25,7 @@ use swell_records::{
     release::{Release, release_key},
     tables::{Key, ReadTables, Scan, key},
 };
-use swell_rules::release::default::default_release;
+use swell_rules::artifact::release::default::default_release;
 use swell_system::cron::schedule_mistake;
 use swell_values::{
     ids::{PipelineName, ReleaseId},

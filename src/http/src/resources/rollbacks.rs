@@ -22,7 +22,7 @@ use swell_records::{
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
-use swell_rules::detachment::check_attached;
+use swell_rules::control_plane::detachment::check_attached;
 use swell_values::{
     ids::{EnvironmentName, PipelineName, ReleaseId},
     subject::Subject,

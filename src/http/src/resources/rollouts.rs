@@ -40,8 +40,8 @@ use swell_records::{
     tables::{ReadTables, Scan, TablesError, key},
 };
 use swell_rules::{
-    access::Rights,
-    detachment::check_attached,
+    authorization::access::Rights,
+    control_plane::detachment::check_attached,
     rollout::{
         checks,
         planning::{check_plannable, planned},

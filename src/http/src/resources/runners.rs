@@ -23,7 +23,7 @@ use swell_records::{
     rejection::Rejection,
     tables::{Key, ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 use swell_values::{ids::RunnerName, subject::Subject};
 
 /// Lists runners by name, with the builds that run there.

@@ -16,7 +16,7 @@ use crate::{
 };
 use swell_rules::{
     build::assignment::assigned_build,
-    secret::access::{self, Granted},
+    workload::secret::access::{self, Granted},
 };
 use swell_values::{
     ids::{EnvironmentName, ReleaseId, SecretName},

@@ -23,9 +23,11 @@ use swell_records::{
     tables::Key,
 };
 use swell_rules::{
-    access::{Permission, Resource, Rights, Visible},
-    authorization,
-    secret::access,
+    authorization::{
+        access::{Permission, Resource, Rights, Visible},
+        permissions,
+    },
+    workload::secret::access,
 };
 use swell_values::{
     ids::SecretName,
@@ -191,7 +193,7 @@ pub async fn reveal(
             // Check first, so that no error describes a secret that the caller may not reveal.
             let any_read =
                 SecretAction::RecordRead { id: id.clone(), version: 0, user: None, why: None };
-            authorization::check(view, &by, &any_read.into())?;
+            permissions::check(view, &by, &any_read.into())?;
             Ok(access::for_owner(view, &id, environment.as_ref(), version)?)
         })
         .await?;

@@ -39,8 +39,8 @@ use swell_records::{
     task::TaskHistory,
 };
 use swell_rules::{
-    access::{Permission, Resource},
-    health::DeploymentHealth,
+    authorization::access::{Permission, Resource},
+    monitoring::health::DeploymentHealth,
 };
 use swell_values::{
     ids::{EnvironmentName, PipelineName, ServiceName, TargetName, TaskId},

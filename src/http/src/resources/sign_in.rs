@@ -35,7 +35,7 @@ use swell_records::{
 };
 use swell_rules::{
     apply::dry_run,
-    token::proof::{Proof, Usage},
+    authentication::token::proof::{Proof, Usage},
 };
 use swell_security::tokens;
 use swell_values::{

@@ -30,7 +30,7 @@ use swell_records::{
     pipeline::Pipeline,
     tables::{Key, ReadTables, key},
 };
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, TargetName},
     subject::Subject,

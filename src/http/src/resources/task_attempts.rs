@@ -19,7 +19,10 @@ use swell_records::{
     tables::{ReadTables as _, key},
     task::{StoredOutput, TaskAction, TaskRejection, TaskRun},
 };
-use swell_rules::{detachment::is_earlier_task, secret::access, task::spec::task_spec};
+use swell_rules::{
+    control_plane::detachment::is_earlier_task,
+    workload::{secret::access, task::spec::task_spec},
+};
 use swell_values::{ids::TaskId, subject::Subject};
 use swell_wire::{
     interfaces::{Proposal, Proposer as _},

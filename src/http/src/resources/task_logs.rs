@@ -15,7 +15,7 @@ use swell_records::{
     tables::{ReadTables as _, key},
     task::{TaskHistory, TaskRun},
 };
-use swell_rules::{access::Rights, task::may_have_forgotten};
+use swell_rules::{authorization::access::Rights, workload::task::may_have_forgotten};
 use swell_values::{
     ids::TaskId,
     principal::Principal,

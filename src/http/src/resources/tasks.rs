@@ -25,7 +25,7 @@ use swell_records::{
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
     task::{Input, TaskAction, TaskExit, TaskHistory, TaskRun, TaskState, Trigger},
 };
-use swell_rules::access::Rights;
+use swell_rules::authorization::access::Rights;
 use swell_values::{
     ids::{DeploymentId, PipelineName, TaskId},
     principal::Principal,

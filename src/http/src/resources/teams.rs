@@ -22,7 +22,7 @@ use swell_records::{
     tables::{ReadTables as _, Scan},
     team::{Owned, ServiceAccountId, Team, TeamAction},
 };
-use swell_rules::{
+use swell_rules::authorization::{
     access::{Permission, Resource},
     ownership,
 };

@@ -23,7 +23,7 @@ use swell_records::{
     tables::{Key, ReadTables, key},
     token::{Grant, TargetGrant, Token, TokenAction, TokenByName, default_lifetime},
 };
-use swell_rules::access::{Permission, Resource};
+use swell_rules::authorization::access::{Permission, Resource};
 use swell_security::tokens;
 use swell_values::{
     ids::{EnvironmentName, TokenId},

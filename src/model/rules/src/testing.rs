@@ -45,13 +45,15 @@ use swell_values::{
 
 use crate::{
     apply::apply,
-    assignment::desired,
+    artifact::release::uses::settle,
     context::{Applied, recording::RecordingTables},
-    reconcile::{self, AGENTS_RETURN_WITHIN, Clocks, Now},
-    release::uses::settle,
     rollout::{
         decide::{Conditions, next, start_or_reject},
         planning::check_plannable,
+    },
+    workload::{
+        assignment::desired,
+        reconcile::{self, AGENTS_RETURN_WITHIN, Clocks, Now},
     },
 };
 

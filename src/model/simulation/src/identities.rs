@@ -20,12 +20,14 @@ use swell_records::{
     token::{Denial, TokenAction},
 };
 use swell_rules::{
-    identity::{
-        peer::identify,
-        testing::{DAY, agent, hash, id, join, join_token, set_authority, uses},
+    authentication::{
+        identity::{
+            peer::identify,
+            testing::{DAY, agent, hash, id, join, join_token, set_authority, uses},
+        },
+        token::proof::{Finding, Proof, Usage},
     },
     testing::{World, server_info},
-    token::proof::{Finding, Proof, Usage},
 };
 use swell_values::{
     check::{Check, Removal},

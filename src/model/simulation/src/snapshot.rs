@@ -4,7 +4,7 @@
 use std::{cell::OnceCell, collections::BTreeMap, rc::Rc};
 
 use swell_records::tables::MemoryTables;
-use swell_rules::{assignment::DesiredReader, routing::derive::route_table};
+use swell_rules::{network::routing::derive::route_table, workload::assignment::DesiredReader};
 use swell_wire::{desired::DesiredTarget, routing::table::RouteTable};
 
 use crate::state;

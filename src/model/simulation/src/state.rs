@@ -22,7 +22,7 @@ use swell_records::{
 };
 use swell_rules::{
     context::Applied,
-    health::DeploymentHealth,
+    monitoring::health::DeploymentHealth,
     rollout::decide::{Next, start_or_reject},
     testing::World,
 };

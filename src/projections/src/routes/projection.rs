@@ -1,6 +1,6 @@
 //! The instances of every service that takes traffic, with a version for each service.
 //!
-//! `rules::routing::derive` computes the same table directly from state. The two
+//! `rules::network::routing::derive` computes the same table directly from state. The two
 //! implementations are kept separate so that each checks the other.
 
 use std::{

@@ -8,7 +8,7 @@ use swell_records::{
     domain::{CallableService, Domain, InternalSites, Maintenance, Sites},
     tables::{Key, ReadTables, Record as _, Scan, Table, TablesError},
 };
-use swell_rules::names::is_retired;
+use swell_rules::network::service_names::is_retired;
 use swell_values::service::ServedServices;
 
 use crate::target_addresses::TargetAddresses;

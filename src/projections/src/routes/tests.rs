@@ -27,7 +27,7 @@ use swell_records::{
 };
 use swell_rules::{
     context::recording::RecordingTables,
-    routing::derive::route_table,
+    network::routing::derive::route_table,
     testing::{CountedReads, FILE, World, info},
 };
 use swell_values::{

@@ -10,7 +10,7 @@ use std::{
 use super::{HostedRepositories, in_state};
 use swell_git::{GitError, bundle, files};
 use swell_records::repository::{Bundle, BundleRange};
-use swell_rules::repository::bundles_to_merge;
+use swell_rules::source::repository::bundles_to_merge;
 use swell_values::ids::RepositoryName;
 
 /// Number of copies of the bundles on disk during a merge: unpacked, repacked, as the merged

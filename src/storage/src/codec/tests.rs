@@ -57,9 +57,9 @@ use swell_records::{
     trigger::{Forge, Trigger, TriggerByRepository, status::PendingStatus},
 };
 use swell_rules::{
-    identity::testing::set_authority,
+    authentication::identity::testing::set_authority,
+    source::trigger::testing::at_forge,
     testing::{FILE, World, artifact, commit, server_info},
-    trigger::testing::at_forge,
 };
 use swell_values::{
     ids::GatewayId,
@@ -213,7 +213,8 @@ fn former_values_are_read_and_written_the_same() {
 }
 
 /// Version 0.2.0 left most records of 0.1.0 as they were, so a cluster may still hold them.
-/// Remove a line only if a step of `rules::upgrade` rewrites all records of its table.
+/// Remove a line only if a step of `rules::control_plane::upgrade` rewrites all records of its
+/// table.
 #[test]
 fn values_of_the_first_version_are_read() {
     for line in include_str!("golden-0.1.0.txt").lines() {

@@ -37,8 +37,8 @@ use swell_records::{
 use swell_rules::{
     apply::apply,
     rollout::decide::{Conditions, next, start_or_reject},
+    source::trigger::testing::at_forge,
     testing::{FILE, World, artifact, commit, evidence, info, phase_record, request},
-    trigger::testing::at_forge,
 };
 use swell_values::{
     digest::Digest,

@@ -11,7 +11,7 @@ use swell_records::{
     remedy::Look,
     tables::{ReadTables, TablesError},
 };
-use swell_rules::condition::find_in_state;
+use swell_rules::monitoring::condition::find_in_state;
 use swell_values::{subject::Subject, units::Timestamp};
 
 use crate::build::brief_build;

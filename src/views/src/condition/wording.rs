@@ -13,7 +13,7 @@ use swell_records::{
     placement::OldCopy,
     remedy::Wait,
 };
-use swell_rules::{
+use swell_rules::monitoring::{
     condition::{Cause, Finding},
     failing_requests::Advice,
     health::ServiceHealth,

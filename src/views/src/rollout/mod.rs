@@ -28,11 +28,10 @@ use swell_records::{
     task::{TaskHistory, TaskRun},
 };
 use swell_rules::{
-    condition::notices::needs_repair,
-    data_at_risk::lost_by_abort,
-    policy::approvals_missing,
-    remedy::for_wait,
+    authorization::policy::approvals_missing,
+    monitoring::{condition::notices::needs_repair, remedy::for_wait},
     rollout::plan::{Timing, least_duration, least_rollback_duration},
+    workload::data_at_risk::lost_by_abort,
 };
 
 use crate::{

@@ -17,7 +17,7 @@ use swell_records::{
     tables::{ReadTables as _, TablesError},
 };
 use swell_rules::{
-    instances,
+    network::instance_addresses,
     rollout::checks::{
         GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times,
         query_interval,
@@ -108,7 +108,7 @@ impl Provider<'_> {
             service: service.clone(),
         };
         let host = release.file.service[service].health.host_of(&key);
-        let instances = instances::addresses_to_check(
+        let instances = instance_addresses::addresses_to_check(
             &self.context.node.view(),
             self.rollout,
             release,

@@ -1,5 +1,5 @@
-//! Records what keeps users away from the old copy of data that has moved. `rules::fence` says when
-//! these records change.
+//! Records what keeps users away from the old copy of data that has moved. `rules::workload::fence`
+//! says when these records change.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};

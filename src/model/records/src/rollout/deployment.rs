@@ -100,7 +100,7 @@ pub struct Deployment {
     #[serde(default)]
     pub retained: PreviousAssignments,
     /// The `retained` targets that move to the stable release in steps. See
-    /// `rules::reconcile`.
+    /// `rules::workload::reconcile`.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub stragglers: RoaringBitmap,
     /// Stragglers that were assigned the stable release and were not healthy on it at the last

@@ -296,7 +296,7 @@ pub struct TargetSets {
     /// and that have not been healthy since.
     pub down_before: RoaringBitmap,
     /// Targets that were at risk when this rollout started, because of the preempted rollout or as
-    /// stragglers, and that have not been healthy since. See `rules::availability`.
+    /// stragglers, and that have not been healthy since. See `rules::workload::availability`.
     pub disturbed: RoaringBitmap,
     /// The `changed` targets that run the release and are healthy.
     pub healthy: RoaringBitmap,

@@ -15,9 +15,9 @@ use swell_values::{ids::ServiceName, principal::Principal};
 
 use super::tried;
 use crate::{
-    placement::{AssignedInstances, AssignedService, Reported},
+    authorization::weakening::PolicyChange,
     rollout::canary,
-    weakening::PolicyChange,
+    workload::placement::{AssignedInstances, AssignedService, Reported},
 };
 
 /// Lists how `action` would change instances and protections. Empty if it would be rejected.

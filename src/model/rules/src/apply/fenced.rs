@@ -7,7 +7,10 @@ use swell_records::{
 };
 use swell_values::ids::DeploymentId;
 
-use crate::{context::Context, data_at_risk, task};
+use crate::{
+    context::Context,
+    workload::{data_at_risk, task},
+};
 
 /// Stops the task runs behind the fences that this command has raised around `moved`. Refuses the
 /// command if those fences would discard a database file.

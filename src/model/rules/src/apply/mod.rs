@@ -28,11 +28,11 @@ use swell_values::{
 };
 
 use crate::{
+    artifact::release::uses::settle,
+    authorization::weakening::PolicyChange,
     context::{Applied, Context, recording::RecordingTables},
-    data_at_risk::StopCheck,
-    lifecycle::impact::check_dependents,
-    release::uses::settle,
-    weakening::PolicyChange,
+    control_plane::lifecycle::impact::check_dependents,
+    workload::data_at_risk::StopCheck,
 };
 
 pub use self::effects::effects;
@@ -76,7 +76,11 @@ pub fn apply<T: Tables>(
     let policy_change = PolicyChange::of(context.tables, command.action.plain())?;
     // Only the leader's actors have an epoch. They name a person only as the cause of their work.
     if command.epoch.is_none() {
-        crate::authorization::check(context.tables, &command.principal, &command.action)?;
+        crate::authorization::permissions::check(
+            context.tables,
+            &command.principal,
+            &command.action,
+        )?;
     }
     let stops = StopCheck::begin(context.tables, &command.action)?;
     let subject = dispatch(&mut context, &command.action)?;
@@ -138,42 +142,44 @@ fn dispatch<T: Tables>(
     context: &mut Context<'_, T>,
     action: &Action,
 ) -> Result<Subject, RuleError> {
-    crate::accessory::refusals::check_action(action)?;
+    crate::workload::accessory::refusals::check_action(action)?;
     check_dependents(context.tables, action)?;
-    crate::detachment::rules::check_action(context.tables, action)?;
+    crate::control_plane::detachment::rules::check_action(context.tables, action)?;
     match action {
-        Action::Cluster(action) => crate::cluster::apply::apply(context, action),
-        Action::Server(action) => crate::server::apply::apply(context, action),
-        Action::Token(action) => crate::token::apply::apply(context, action),
-        Action::Identity(action) => crate::identity::apply::apply(context, action),
-        Action::Secret(action) => crate::secret::apply::apply(context, action),
-        Action::Person(action) => crate::person::apply::apply(context, action),
-        Action::Repository(action) => crate::repository::apply::apply(context, action),
-        Action::Pipeline(action) => crate::pipeline::apply::apply(context, action),
-        Action::Trigger(action) => crate::trigger::apply::apply(context, action),
+        Action::Cluster(action) => crate::control_plane::cluster::apply::apply(context, action),
+        Action::Server(action) => crate::control_plane::server::apply::apply(context, action),
+        Action::Token(action) => crate::authentication::token::apply::apply(context, action),
+        Action::Identity(action) => crate::authentication::identity::apply::apply(context, action),
+        Action::Secret(action) => crate::workload::secret::apply::apply(context, action),
+        Action::Person(action) => crate::authentication::person::apply::apply(context, action),
+        Action::Repository(action) => crate::source::repository::apply::apply(context, action),
+        Action::Pipeline(action) => crate::source::pipeline::apply::apply(context, action),
+        Action::Trigger(action) => crate::source::trigger::apply::apply(context, action),
         Action::Build(action) => crate::build::apply::apply(context, action),
         Action::Cache(action) => crate::build::cache::apply::apply(context, action),
-        Action::Artifact(action) => crate::release::apply::apply(context, action),
-        Action::Certificate(action) => crate::certificate::apply::apply(context, action),
-        Action::Image(action) => crate::image::apply::apply(context, action),
-        Action::Registry(action) => crate::image::registries::apply(context, action),
-        Action::Archive(action) => crate::archive::apply::apply(context, action),
+        Action::Artifact(action) => crate::artifact::release::apply::apply(context, action),
+        Action::Certificate(action) => crate::network::certificate::apply::apply(context, action),
+        Action::Image(action) => crate::artifact::image::apply::apply(context, action),
+        Action::Registry(action) => crate::artifact::image::registries::apply(context, action),
+        Action::Archive(action) => crate::control_plane::archive::apply::apply(context, action),
         Action::Environment(action) => crate::fleet::environment_apply::apply(context, action),
         Action::Fleet(action) => crate::fleet::apply::apply(context, action),
         Action::Rollout(action) => crate::rollout::apply::apply(context, action),
-        Action::Restore(action) => crate::restore::apply::apply(context, action),
-        Action::Team(action) => crate::team::apply::apply(context, action),
-        Action::Task(action) => crate::task::apply::apply(context, action),
-        Action::Protection(action) => crate::protection::apply::apply(context, action),
+        Action::Restore(action) => crate::control_plane::restore::apply::apply(context, action),
+        Action::Team(action) => crate::authorization::team::apply::apply(context, action),
+        Action::Task(action) => crate::workload::task::apply::apply(context, action),
+        Action::Protection(action) => {
+            crate::authorization::protection::apply::apply(context, action)
+        }
         Action::Placement(action) => {
-            let subject = crate::placement::apply::apply(context, action)?;
+            let subject = crate::workload::placement::apply::apply(context, action)?;
             if let PlacementAction::Move(request) = action {
                 fenced::follow_move(context, &request.deployment)?;
             }
             Ok(subject)
         }
-        Action::Domain(action) => crate::domain::apply::apply(context, action),
-        Action::Flag(action) => crate::flag::apply::apply(context, action),
+        Action::Domain(action) => crate::network::domain::apply::apply(context, action),
+        Action::Flag(action) => crate::workload::flag::apply::apply(context, action),
         Action::AllowDataLoss(action) => {
             context.allows_data_loss = true;
             dispatch(context, action)

@@ -28,11 +28,13 @@ use super::{
     upload,
 };
 use crate::{
+    artifact::image::pin,
     context::{Context, Draft, invalid},
-    image::pin,
-    pipeline::{apply::consider, scheduling_apply::serve_cron},
-    repository::apply::is_harmless_ref,
     rollout::apply::create_automatic_rollouts,
+    source::{
+        pipeline::{apply::consider, scheduling_apply::serve_cron},
+        repository::apply::is_harmless_ref,
+    },
 };
 
 /// Maximum number of open builds per pipeline. A push beyond this limit is considered again after

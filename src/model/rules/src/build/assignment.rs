@@ -10,7 +10,7 @@ use swell_records::{
 use swell_values::ids::{RepositoryName, RunnerName};
 use swell_wire::build::assignment::{Assignment, AttemptKey};
 
-use crate::ownership;
+use crate::authorization::ownership;
 
 /// Reads the assignments of `runner`, ordered by build.
 pub fn assignments<T: ReadTables>(

@@ -15,13 +15,14 @@ use swell_values::subject::Subject;
 
 use super::transition::{move_to, save};
 use crate::{
-    branches::RefState,
+    artifact::{
+        image::pin::{pin, pin_upload},
+        release::{default, store::store_artifact, uses},
+    },
     context::Context,
-    image::pin::{pin, pin_upload},
-    pipeline::apply::record_built_skip,
-    release::{default, store::store_artifact, uses},
     rollout::apply,
-    secret::pins::record_ref,
+    source::{branches::RefState, pipeline::apply::record_built_skip},
+    workload::secret::pins::record_ref,
 };
 
 /// Records the artifact of a build and creates its release, with rollouts to the environments that

@@ -9,7 +9,7 @@ use swell_records::{
 };
 use swell_values::principal::Principal;
 
-use crate::{context::Context, image::pin::would_pin_as};
+use crate::{artifact::image::pin::would_pin_as, context::Context};
 
 /// The build at `newest`, a key of [`BuildByCommit`], and its release, if the caller uploaded the
 /// same artifact, images and `file` there. None if something of that release is lost or deleted.

@@ -334,7 +334,7 @@ impl<'a, T: Tables> Context<'a, T> {
             self.tables.put(&DeploymentByPipeline { pipeline, environment })?;
         }
         self.forget_deleted_candidates(deployment)?;
-        crate::names::callable::follow(self.tables, deployment)?;
+        crate::network::service_names::callable::follow(self.tables, deployment)?;
         deployment.revision = self.index;
         self.tables.put(deployment)?;
         Ok(())
@@ -347,7 +347,7 @@ impl<'a, T: Tables> Context<'a, T> {
         self.tables.delete::<DeploymentByPipeline>(
             &DeploymentByPipeline { pipeline, environment }.key(),
         )?;
-        crate::names::callable::forget(self.tables, &deployment.id())?;
+        crate::network::service_names::callable::forget(self.tables, &deployment.id())?;
         Ok(self.tables.delete::<Deployment>(&deployment.key())?)
     }
 

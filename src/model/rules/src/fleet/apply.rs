@@ -35,12 +35,10 @@ use super::{
 };
 use crate::{
     context::{Context, invalid, touch},
-    data_at_risk::RiskChanges,
-    failing_requests::note_reboot,
-    fence, gateway,
-    placement::departures,
-    port_leases,
+    monitoring::failing_requests::note_reboot,
+    network::gateway,
     rollout::apply,
+    workload::{data_at_risk::RiskChanges, fence, placement::departures, port_leases},
 };
 
 /// The maximum number of reports in one command.

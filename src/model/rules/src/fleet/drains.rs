@@ -19,8 +19,10 @@ use swell_values::{
 use super::join_apply::enter_environments;
 use crate::{
     context::Context,
-    labels::check_labels,
-    placement::{departures, outage::OutageCheck},
+    workload::{
+        labels::check_labels,
+        placement::{departures, outage::OutageCheck},
+    },
 };
 
 pub(super) fn drain<T: Tables>(

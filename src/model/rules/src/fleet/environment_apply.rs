@@ -19,12 +19,14 @@ use swell_values::{
 
 use super::environment_changes::{remove, rename, set_members, undeploy};
 use crate::{
+    authorization::shared_targets,
     context::{Context, invalid},
-    labels::check_labels,
-    placement::{self, departures},
     rollout::apply::{catch_up, reconfigure, restart, traffic},
-    secret::lifecycle::remove_values_of,
-    sharing,
+    workload::{
+        labels::check_labels,
+        placement::{self, departures},
+        secret::lifecycle::remove_values_of,
+    },
 };
 
 /// The most environments with which one environment may share its targets.
@@ -74,7 +76,7 @@ pub(crate) fn apply<T: Tables>(
             traffic::stop_warm_release(context, name, pipeline, *rollout)
         }
         EnvironmentAction::WatchFlags { name, pipeline, revision, step } => {
-            crate::flag::watch::apply(context, name, pipeline, *revision, *step)
+            crate::workload::flag::watch::apply(context, name, pipeline, *revision, *step)
         }
         EnvironmentAction::RecordFailingRequests { name, pipeline, failing } => {
             traffic::record_failing_requests(context, name, pipeline, *failing)
@@ -198,7 +200,7 @@ fn edit<T: Tables>(
         }
     }
     if edit.shares_with.values().any(|is_allowed| !is_allowed) {
-        sharing::check_members(context.tables, &after)?;
+        shared_targets::check_members(context.tables, &after)?;
     }
     Ok(subject)
 }

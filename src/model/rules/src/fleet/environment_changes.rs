@@ -16,12 +16,14 @@ use swell_values::{
 };
 
 use crate::{
+    authorization::{policy::freeze, shared_targets},
     context::Context,
-    detachment, placement,
-    policy::freeze,
-    port_leases,
-    secret::lifecycle::{remove_values_of, rename_environment},
-    sharing, task,
+    control_plane::detachment,
+    workload::{
+        placement, port_leases,
+        secret::lifecycle::{remove_values_of, rename_environment},
+        task,
+    },
 };
 
 /// Makes `after` the members of an environment that has no running rollout. New members follow the
@@ -33,7 +35,7 @@ pub(super) fn set_members<T: Tables>(
 ) -> Result<(), RuleError> {
     let before = members(context.tables, &environment.name)?;
     let coming = after - &before;
-    sharing::check(context.tables, environment, &coming)?;
+    shared_targets::check(context.tables, environment, &coming)?;
     environment.leaving = &before - after;
     environment.target_count = before.len() + coming.len();
     let none = RoaringBitmap::new();
@@ -132,9 +134,9 @@ pub(super) fn rename<T: Tables>(
     }
 
     rename_environment(context, name, to)?;
-    sharing::follow_environment(context.tables, name, Some(to), context.index)?;
-    crate::domain::lifecycle::follow_environment(context, name, Some(to))?;
-    crate::ownership::follow_environment(context.tables, name, Some(to))?;
+    shared_targets::follow_environment(context.tables, name, Some(to), context.index)?;
+    crate::network::domain::lifecycle::follow_environment(context, name, Some(to))?;
+    crate::authorization::ownership::follow_environment(context.tables, name, Some(to))?;
     task::lifecycle::relocate(context, |at, pipeline| {
         (at == name).then(|| Some((to.clone(), pipeline.clone())))
     })?;
@@ -148,9 +150,9 @@ pub(super) fn remove<T: Tables>(
 ) -> Result<Subject, RuleError> {
     take(context, name)?;
     remove_values_of(context, name)?;
-    sharing::follow_environment(context.tables, name, None, context.index)?;
-    crate::domain::lifecycle::follow_environment(context, name, None)?;
-    crate::ownership::follow_environment(context.tables, name, None)?;
+    shared_targets::follow_environment(context.tables, name, None, context.index)?;
+    crate::network::domain::lifecycle::follow_environment(context, name, None)?;
+    crate::authorization::ownership::follow_environment(context.tables, name, None)?;
     let subject = Subject::Environment(name.clone());
     task::lifecycle::relocate(context, |at, _| (at == name).then_some(None))?;
     context.event(subject.clone(), EventKind::EnvironmentRemoved);

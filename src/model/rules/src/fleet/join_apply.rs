@@ -24,10 +24,13 @@ use super::{
     target_steps::{add_member, by_address, change_lost, forget_reports, lease_ports},
 };
 use crate::{
+    authorization::shared_targets,
     context::{Context, invalid, touch},
-    labels::{check_labels, check_property},
-    placement::departures,
-    port_leases, sharing,
+    workload::{
+        labels::{check_labels, check_property},
+        placement::departures,
+        port_leases,
+    },
 };
 
 /// Adds a target, or updates its properties, and its membership in every environment.
@@ -238,7 +241,7 @@ fn join_environments<T: Tables>(
     // This comes last, because the target may have left other environments meanwhile.
     if has_protected {
         for environment in entered {
-            sharing::check(context.tables, &environment, &[target.index].into())?;
+            shared_targets::check(context.tables, &environment, &[target.index].into())?;
         }
     }
     Ok(environments)

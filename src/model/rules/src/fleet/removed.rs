@@ -13,7 +13,7 @@ use swell_values::{
     subject::Subject,
 };
 
-use crate::{context::Context, fence};
+use crate::{context::Context, workload::fence};
 
 /// Bars the name of a target that is being removed. An agent's credential is valid for one name
 /// only, so this bars the credential too.

@@ -19,9 +19,9 @@ use swell_values::{
 };
 
 use crate::{
+    authentication::token::{admission::revoked_holder, apply::revoke},
     context::{Context, invalid},
-    labels::{check_labels, check_property},
-    token::{admission::revoked_holder, apply::revoke},
+    workload::labels::{check_labels, check_property},
 };
 
 /// Maximum number of pipelines in [`Runner::recent`].

@@ -17,10 +17,8 @@ use swell_records::{
 use swell_values::{ids::EnvironmentName, subject::Subject};
 
 use crate::{
-    assignment::possible_releases,
     context::{Context, touch},
-    data_at_risk::RiskChanges,
-    port_leases,
+    workload::{assignment::possible_releases, data_at_risk::RiskChanges, port_leases},
 };
 
 /// Adds `lost` to the set of lost targets and removes `found` from it. Appends an event if the set

@@ -19,7 +19,7 @@ use swell_records::{
 use swell_values::units::Millis;
 
 use super::plan::{PlanInput, steps::set_steps};
-use crate::placement::Reported;
+use crate::workload::placement::Reported;
 
 /// The most targets of an environment whose bakes follow its traffic.
 const SMALL_TARGETS_MAX: u32 = 3;

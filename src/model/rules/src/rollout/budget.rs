@@ -14,10 +14,12 @@ use swell_values::units::Millis;
 
 use super::plan::{BatchInput, Timing, next_placed_batch};
 use crate::{
-    accessory::readiness::{self, Readiness},
-    availability,
-    policy::{policy_block, time_for},
-    precedence::Activity,
+    authorization::policy::{policy_block, time_for},
+    workload::{
+        accessory::readiness::{self, Readiness},
+        availability,
+        precedence::Activity,
+    },
 };
 
 /// How many targets of a deployment may stop now.

@@ -10,7 +10,7 @@ use swell_records::{
     tables::{ReadTables, TablesError},
 };
 
-use crate::placement::rollouts::telling_targets;
+use crate::workload::placement::rollouts::telling_targets;
 
 /// The one of `members` that takes over as the canary. None if the first wave still has a member,
 /// or if no other can take over.

@@ -31,15 +31,17 @@ use super::bakes::{self, Circumstances};
 use super::plan::{PlanInput, PlanTarget, Timing, delivery_time, plan};
 use super::quarantine;
 use crate::{
-    copies,
-    placement::{
-        self,
-        rollouts::{check_placeable, planned_targets, telling_targets},
+    artifact::duplicates,
+    authorization::policy::{freeze, policy_block, time_for},
+    workload::{
+        placement::{
+            self,
+            rollouts::{check_placeable, planned_targets, telling_targets},
+        },
+        port_leases,
+        precedence::{self, Activity},
+        secret::versions,
     },
-    policy::{freeze, policy_block, time_for},
-    port_leases,
-    precedence::{self, Activity},
-    secret::versions,
 };
 
 /// A planned rollout, with everything that is known before it starts.
@@ -273,7 +275,7 @@ pub(crate) fn check_release<T: ReadTables>(
 
     if let Some(deployment) = deployment
         && is_enforced(Check::Quarantine)
-        && let Some(original) = copies::quarantined_original(tables, deployment, release)?
+        && let Some(original) = duplicates::quarantined_original(tables, deployment, release)?
     {
         let environment = environment.name.clone();
         let release = release.id.clone();
@@ -283,7 +285,7 @@ pub(crate) fn check_release<T: ReadTables>(
     if purpose == Purpose::Rollback {
         check_goes_back(environment, release, deployment)?;
         if let Some(deployment) = deployment {
-            copies::check_rollback(tables, deployment, release)?;
+            duplicates::check_rollback(tables, deployment, release)?;
         }
     }
     release.file.check_size_in(&environment.name).map_err(InvalidValue::TooLarge)?;

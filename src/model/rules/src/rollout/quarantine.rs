@@ -14,7 +14,7 @@ use swell_values::{
     ids::ReleaseId,
 };
 
-use crate::{copies, health::DeploymentHealth};
+use crate::{artifact::duplicates, monitoring::health::DeploymentHealth};
 
 /// The release whose quarantine a person's request for `release` ends: that release, or the one of
 /// which it is a copy. None if there is no such quarantine, or if it holds.
@@ -23,7 +23,7 @@ pub(crate) fn giving_way_to<T: ReadTables>(
     deployment: &Deployment,
     release: &Release,
 ) -> Result<Option<ReleaseId>, TablesError> {
-    let Some(original) = copies::quarantined_original(tables, deployment, release)? else {
+    let Some(original) = duplicates::quarantined_original(tables, deployment, release)? else {
         return Ok(None);
     };
     // A release that failed its gates has never worked here. While a rollout runs, the failures may

@@ -10,7 +10,7 @@ use swell_records::{
 };
 
 use super::budget::{Budget, next_deploy};
-use crate::{
+use crate::workload::{
     availability::batch_answers,
     precedence::{self, Activity},
 };

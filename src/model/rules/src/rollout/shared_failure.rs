@@ -18,7 +18,7 @@ use swell_records::{
 };
 use swell_values::ids::ServiceName;
 
-use crate::placement::Reported;
+use crate::workload::placement::Reported;
 
 /// The most targets whose reports are read for each release.
 const SAMPLE_MAX: usize = 20;

@@ -7,7 +7,7 @@ use swell_records::{
     tables::{ReadTables, TablesError},
 };
 
-use crate::placement::Reported;
+use crate::workload::placement::Reported;
 
 /// The old release can take over if it is ready on this percentage of the serving targets.
 const WARM_ENOUGH_PERCENT: u64 = 75;

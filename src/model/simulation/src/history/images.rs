@@ -13,7 +13,7 @@ use swell_records::{
     tables::key,
     team::Team,
 };
-use swell_rules::{ownership::image_for, testing::commit};
+use swell_rules::{authorization::ownership::image_for, testing::commit};
 use swell_values::{
     digest::Digest,
     ids::{BuildId, PipelineName, TeamName},

@@ -10,9 +10,9 @@ use swell_records::{
     tables::key,
 };
 use swell_rules::{
-    reconcile,
     rollout::decide::{Conditions, Next, next, promotion_step},
     testing::evidence,
+    workload::reconcile,
 };
 use swell_values::{ids::Epoch, principal::Principal};
 

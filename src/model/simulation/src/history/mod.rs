@@ -37,7 +37,7 @@ use swell_records::{
     command::{Action, Command},
     rollout::{Rollout, WaitReason},
 };
-use swell_rules::{context::Applied, reconcile, rollout::StageClock, testing::World};
+use swell_rules::{context::Applied, rollout::StageClock, testing::World, workload::reconcile};
 use swell_values::{
     check::Removal,
     ids::{EnvironmentName, Epoch, GatewayId, PipelineName, ReleaseId, RolloutId, TargetName},

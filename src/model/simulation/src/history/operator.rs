@@ -17,7 +17,7 @@ use swell_records::{
     tables::key,
     task::Decision,
 };
-use swell_rules::remedy::{action, for_deployment};
+use swell_rules::monitoring::remedy::{action, for_deployment};
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, TargetName},
     principal::{Principal, Role},

@@ -6,7 +6,7 @@ use swell_records::{
     release::{ArtifactAction, Release, release_key},
     rollout::{Deployment, Purpose, RolloutAction},
 };
-use swell_rules::release::retention::expired_artifacts;
+use swell_rules::artifact::release::retention::expired_artifacts;
 use swell_values::{
     ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, TargetName},
     testing::name,

@@ -8,7 +8,7 @@ use swell_records::{
     restore::{Consent, MigrationChoice, Restore, RestoreAction, Sighting},
     tables::MemoryTables,
 };
-use swell_rules::detachment::{attachable, has_stale_reports};
+use swell_rules::control_plane::detachment::{attachable, has_stale_reports};
 use swell_values::{
     digest::Digest,
     ids::{DeploymentId, PipelineName, ReleaseId},

@@ -2,7 +2,7 @@
 //! get lost, and requests arrive late.
 
 use swell_records::task::{Decision, TaskAction, TaskExit, TaskHistory, TaskRun, TaskState};
-use swell_rules::task::{decide::due_step, release_of_jobs};
+use swell_rules::workload::task::{decide::due_step, release_of_jobs};
 use swell_values::{
     principal::{Principal, Role},
     units::Millis,

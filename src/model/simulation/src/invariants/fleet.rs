@@ -17,7 +17,7 @@ use swell_records::{
     rollout::Deployment,
     tables::{ReadTables, Table},
 };
-use swell_rules::{assignment::DesiredReader, context::Applied};
+use swell_rules::{context::Applied, workload::assignment::DesiredReader};
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, ReleaseId},
     service::ServiceKey,

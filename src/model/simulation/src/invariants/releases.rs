@@ -6,7 +6,7 @@ use swell_records::{
     rollout::{Deployment, FORMER_RELEASES_KEPT},
     tables::key,
 };
-use swell_rules::release::retention::unnamed_content;
+use swell_rules::artifact::release::retention::unnamed_content;
 use swell_values::ids::ReleaseId;
 
 use super::{Check, Checks};

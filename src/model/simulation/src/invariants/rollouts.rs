@@ -13,7 +13,9 @@ use swell_records::{
     rollout::{Purpose, Rollout, RolloutAction, RolloutCounts, RolloutState, Verdict},
 };
 use swell_rules::{
-    assignment::assigned_release, availability, context::Applied, rollout::blame::targets_to_blame,
+    context::Applied,
+    rollout::blame::targets_to_blame,
+    workload::{assignment::assigned_release, availability},
 };
 use swell_values::{
     ids::{ReleaseId, RolloutId},

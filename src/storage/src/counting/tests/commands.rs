@@ -1,7 +1,7 @@
 //! The commands whose cost is counted, each with the state that it needs.
 
 use swell_records::fleet::outdated::Machine;
-use swell_rules::identity::testing;
+use swell_rules::authentication::identity::testing;
 
 use super::*;
 use swell_records::certificate::{self, CertificateAction};

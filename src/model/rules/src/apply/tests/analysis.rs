@@ -22,8 +22,10 @@ use swell_wire::routing::traffic::{
 use super::splits::{SecondDeploy, abort, baking, second_deploy, text};
 use super::watch::switched;
 use crate::{
-    failing_requests::{self, Advice},
-    health::DeploymentHealth,
+    monitoring::{
+        failing_requests::{self, Advice},
+        health::DeploymentHealth,
+    },
     rollout::checks::{GatewaySilence, Readings, next_check},
     testing::*,
 };

@@ -25,11 +25,11 @@ use swell_values::{
 };
 
 use crate::{
-    archive::decide::{
+    artifact::release::retention::expired_artifacts,
+    control_plane::archive::decide::{
         ArchiveSettings, EntryDecision, REWRITTEN_BYTES_MAX, RecordStep, SEGMENTS_MERGED,
         decide_entry, events_to_seal, next_merge, next_record_step,
     },
-    release::retention::expired_artifacts,
     testing::*,
 };
 

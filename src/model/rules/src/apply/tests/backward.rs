@@ -16,7 +16,7 @@ use swell_values::{
 };
 
 use super::waits::{LATE, begun, decide, decide_at, miss_deadline, set, verdict, waits};
-use crate::{port_leases, testing::*};
+use crate::{testing::*, workload::port_leases};
 
 /// A pipeline file whose service starts in place, with the deploy settings `deploy`.
 pub(super) fn in_place(deploy: &str) -> PipelineFile {

@@ -17,7 +17,7 @@ use super::{
     backward::{in_place, revert},
     waits::set,
 };
-use crate::{port_leases, testing::*};
+use crate::{testing::*, workload::port_leases};
 
 const ANY_ZONES: &str = "";
 const ONE_ZONE: &str = "spread = \"zone\"\n";

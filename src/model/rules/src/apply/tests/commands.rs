@@ -26,7 +26,7 @@ use swell_values::{
     units::{ByteSize, Timestamp},
 };
 
-use crate::{repository::apply::REFS_MAX, testing::*};
+use crate::{source::repository::apply::REFS_MAX, testing::*};
 
 #[test]
 fn retried_command_gets_the_first_answer_for_a_day() {

@@ -33,9 +33,11 @@ use swell_wire::desired::{DesiredChange, DesiredTarget};
 
 use super::lifecycle::select;
 use crate::{
-    assignment::desired,
-    port_leases::{refuse, without_ports},
     testing::*,
+    workload::{
+        assignment::desired,
+        port_leases::{refuse, without_ports},
+    },
 };
 
 pub(super) fn labeled(number: u32, role: &str) -> TargetInfo {

@@ -14,7 +14,7 @@ use swell_values::{ids::ReleaseId, testing::name};
 
 use super::waits::set;
 use crate::{
-    health::{DeploymentHealth, ReleaseHealth},
+    monitoring::health::{DeploymentHealth, ReleaseHealth},
     testing::*,
 };
 

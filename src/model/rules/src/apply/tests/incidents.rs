@@ -20,8 +20,7 @@ use swell_values::{
 };
 
 use crate::{
-    condition::notices::needs_repair,
-    failing_requests::Advice,
+    monitoring::{condition::notices::needs_repair, failing_requests::Advice},
     testing::{FILE, World},
 };
 

@@ -24,7 +24,7 @@ use super::{
     stragglers::finish,
     waits::set,
 };
-use crate::{port_leases, testing::*};
+use crate::{testing::*, workload::port_leases};
 
 /// A pipeline file with the ports `admin` and `http`, which changes one target at a time.
 fn two_ports() -> PipelineFile {

@@ -35,9 +35,9 @@ use swell_values::{
 
 use crate::{
     apply::{dry_run, effects},
-    lifecycle::{Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences},
-    release::retention::expired_artifacts,
-    routing::derive::route_table,
+    artifact::release::retention::expired_artifacts,
+    control_plane::lifecycle::{Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences},
+    network::routing::derive::route_table,
     testing::{FILE, World, artifact, commit, info},
 };
 

@@ -20,7 +20,7 @@ use swell_values::{
 };
 
 use super::waits::set;
-use crate::{routing::derive::route_table, testing::*};
+use crate::{network::routing::derive::route_table, testing::*};
 
 /// Three targets that serve a release, each with one instance.
 fn serving() -> (World, ReleaseId) {

@@ -20,8 +20,8 @@ use swell_values::{
 use swell_wire::build::messages::PoolAdvice;
 
 use crate::{
+    authentication::identity::testing::{id, join, join_token, uses},
     build::{pool::advise_pools, queue::scheduler_input, schedule::SchedulerInput},
-    identity::testing::{id, join, join_token, uses},
     testing::{FILE, World, artifact, lost, phase_record},
 };
 

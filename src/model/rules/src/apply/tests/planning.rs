@@ -33,13 +33,13 @@ use super::{
     waits::{decide, set},
 };
 use crate::{
-    assignment::desired,
     rollout::{
         decide::{Conditions, awaits_members},
         plan::Timing,
         planning::{plan_digest, planned},
     },
     testing::*,
+    workload::assignment::desired,
 };
 
 const PRODUCTION: &str = "production";

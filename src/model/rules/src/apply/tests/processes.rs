@@ -12,7 +12,7 @@ use swell_wire::processes::{
 
 use super::splits::{SecondDeploy, baking, second_deploy};
 use crate::{
-    release::retention::unnamed_content,
+    artifact::release::retention::unnamed_content,
     rollout::processes::{ProcessReadings, Requests, Sample, next_action},
 };
 

@@ -14,7 +14,7 @@ use super::{
     backward::in_place,
     waits::{LATE, set},
 };
-use crate::{reconcile::steps::restart as next, rollout::budget::Budget, testing::*};
+use crate::{rollout::budget::Budget, testing::*, workload::reconcile::steps::restart as next};
 
 fn restart(target: Option<&str>) -> EnvironmentAction {
     EnvironmentAction::Restart {

@@ -30,8 +30,10 @@ use swell_values::{
 };
 
 use crate::{
-    release::retention::{deleted_among, evictable_artifacts, expired_artifacts, unnamed_content},
-    routing::derive::route_table,
+    artifact::release::retention::{
+        deleted_among, evictable_artifacts, expired_artifacts, unnamed_content,
+    },
+    network::routing::derive::route_table,
     testing::*,
 };
 

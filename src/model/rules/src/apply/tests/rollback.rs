@@ -15,7 +15,7 @@ use swell_records::{
 use swell_values::{ids::RolloutId, principal::Principal, testing::name, units::Timestamp};
 
 use super::waits::{begun, miss_deadline};
-use crate::{assignment::assigned_sets, testing::*};
+use crate::{testing::*, workload::assignment::assigned_sets};
 
 fn abort(id: RolloutId) -> RolloutAction {
     RolloutAction::Abort { rollout: id, why: Some("it burns".into()) }

@@ -13,7 +13,7 @@ use swell_records::{
 use swell_values::{ids::ReleaseId, testing::name, units::Millis};
 
 use super::waits::{decide_at, verdict};
-use crate::{assignment::desired, testing::*};
+use crate::{testing::*, workload::assignment::desired};
 
 fn too_large(mut file: PipelineFile) -> PipelineFile {
     let variables = &mut file.environment.entry(name("production")).or_default().env;

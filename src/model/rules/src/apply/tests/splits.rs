@@ -21,7 +21,7 @@ use swell_values::{
 };
 
 use super::waits::{LATE, decide_at, set, waits};
-use crate::{assignment::desired, context::Applied, testing::*};
+use crate::{context::Applied, testing::*, workload::assignment::desired};
 
 /// [`FILE`] with `deploy` as its `[deploy.production]`. The bake lasts 10 s unless `deploy` sets
 /// it.

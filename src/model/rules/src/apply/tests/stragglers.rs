@@ -19,7 +19,7 @@ use super::{
     backward::in_place,
     waits::{LATE, decide, set},
 };
-use crate::{reconcile::steps::catch_up as next, rollout::budget::Budget, testing::*};
+use crate::{rollout::budget::Budget, testing::*, workload::reconcile::steps::catch_up as next};
 
 /// The leader's next action for stragglers, `waited_secs` after the last step.
 fn step(world: &World, waited_secs: u64) -> Option<EnvironmentAction> {

@@ -2,7 +2,7 @@
 
 use swell_records::{cluster::Cluster, command::*, tables::Key};
 
-use crate::{release::retention::expired_artifacts, testing::*};
+use crate::{artifact::release::retention::expired_artifacts, testing::*};
 
 const YEAR: i64 = 365 * 86_400_000;
 

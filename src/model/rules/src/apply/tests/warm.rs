@@ -15,7 +15,9 @@ use super::{
     splits::{SecondDeploy, abort, second_deploy},
     waits::set,
 };
-use crate::{reconcile::steps::warm_stop, routing::derive::route_table, testing::*};
+use crate::{
+    network::routing::derive::route_table, testing::*, workload::reconcile::steps::warm_stop,
+};
 
 /// Four targets on which the new release was deployed. The first `warm` of them report the old
 /// release as warm, and the others as unhealthy.

@@ -22,11 +22,10 @@ use super::{
     warm::{completed, report_old},
 };
 use crate::{
-    failing_requests::Advice,
-    flag::watch::next_flag_step,
-    rise::Rise,
+    monitoring::{failing_requests::Advice, failure_rise::Rise},
     rollout::watch::testing::{Fault, step_under, step_within},
     testing::*,
+    workload::flag::watch::next_flag_step,
 };
 
 /// Takes at most `most` steps, and returns the new release's share after each.

@@ -15,8 +15,8 @@ use swell_values::{digest::Digest, ids::BuildId};
 use swell_wire::build::{cache::keys::digest_of, secrets::secrets_of};
 
 use crate::{
-    image::{built, pin},
-    trust::{Destinations, claimed_scope},
+    artifact::image::{built, pin},
+    authorization::cache_trust::{Destinations, claimed_scope},
 };
 
 /// The cache scopes of one build. A scope is a ref. Builds of the same ref trust each other, unless

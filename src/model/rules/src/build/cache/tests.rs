@@ -28,7 +28,7 @@ use swell_wire::build::cache::keys::{cache_key, inputs};
 
 use super::offer::Scopes;
 use crate::{
-    archive::apply::remove_build,
+    control_plane::archive::apply::remove_build,
     testing::{FILE, World, artifact, commit, phase_record},
 };
 

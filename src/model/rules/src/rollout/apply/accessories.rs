@@ -25,17 +25,16 @@ use super::{
     steps::{illegal, open, save_head},
 };
 use crate::{
-    accessory::{
+    artifact::release::uses,
+    authorization::policy::{check_entry, promotion_left},
+    context::Context,
+    control_plane::{archive::apply::remove_release, detachment},
+    rollout::planning::blocked,
+    workload::accessory::{
         self, Standing,
         readiness::{self, Readiness},
         refusals::check_data,
     },
-    archive::apply::remove_release,
-    context::Context,
-    detachment,
-    policy::{check_entry, promotion_left},
-    release::uses,
-    rollout::planning::blocked,
 };
 
 /// Starts the accessories that the deploy `id` lacks, if nothing else blocks that deploy.

@@ -28,7 +28,11 @@ use super::{
     },
     traffic,
 };
-use crate::{availability, context::Context, rollout::blame::targets_to_blame, secret::pins, task};
+use crate::{
+    context::Context,
+    rollout::blame::targets_to_blame,
+    workload::{availability, secret::pins, task},
+};
 
 /// Sets the hold at a person's request. An automatic rollout that has not begun is canceled.
 pub(crate) fn request_hold<T: Tables>(

@@ -16,10 +16,12 @@ use swell_values::{
 };
 
 use crate::{
-    assignment::assigned_release,
     context::{Context, invalid},
-    precedence::{self, Activity},
     rollout::budget::Budget,
+    workload::{
+        assignment::assigned_release,
+        precedence::{self, Activity},
+    },
 };
 
 /// Whether `target` is serving `release`, so that an in-place change to the stable release would

@@ -31,12 +31,15 @@ use super::{
     traffic,
 };
 use crate::{
+    artifact::duplicates,
+    authorization::{cache_trust, policy::check_request},
     context::Context,
-    copies, data_at_risk, detachment,
-    policy::check_request,
+    control_plane::detachment,
     rollout::planning::{blocked, check_release, check_requested_release, settings},
-    secret::{pins, versions::Pins},
-    trust,
+    workload::{
+        data_at_risk,
+        secret::{pins, versions::Pins},
+    },
 };
 
 /// Once this many releases are quarantined, those whose artifact was deleted are dropped from the
@@ -343,9 +346,9 @@ pub(crate) fn quarantine<T: Tables>(
         was_working: false,
     });
 
-    copies::mark_duplicates(context.tables, deployment, release)?;
+    duplicates::mark_duplicates(context.tables, deployment, release)?;
     let release = context.release(release)?;
-    Ok(trust::withdraw(context.tables, &deployment.environment, &release)?)
+    Ok(cache_trust::withdraw(context.tables, &deployment.environment, &release)?)
 }
 
 /// Creates a rollout for each environment that deploys the branch or tag of `build` automatically.

@@ -31,12 +31,10 @@ use super::{
     traffic,
 };
 use crate::{
-    availability,
+    authorization::policy::approvals_missing,
     context::Context,
-    policy::approvals_missing,
-    port_leases,
     rollout::{canary, regions::unhealthy_region},
-    task,
+    workload::{availability, port_leases, task},
 };
 
 /// Assigns the release to targets of the current wave.

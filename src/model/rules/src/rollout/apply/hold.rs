@@ -14,7 +14,7 @@ use swell_values::{
 };
 
 use crate::{
-    access::{Permission, Resource, Rights},
+    authorization::access::{Permission, Resource, Rights},
     context::{Context, Draft, invalid},
 };
 

@@ -31,7 +31,7 @@ use swell_records::{
 use swell_values::{ids::DeploymentId, subject::Subject};
 
 use self::steps::{illegal, open_head, pause, save_head};
-use crate::{accessory::readiness, context::Context, detachment};
+use crate::{context::Context, control_plane::detachment, workload::accessory::readiness};
 
 pub(crate) use self::{
     backward::request_hold,

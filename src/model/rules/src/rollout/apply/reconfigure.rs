@@ -26,11 +26,12 @@ use super::{
     urgent,
 };
 use crate::{
+    artifact::{image::pin::pin, release::uses},
     context::Context,
-    image::pin::pin,
-    precedence::{self, Activity},
-    release::uses,
-    secret::{lookup::Candidates, pins, versions::Pins},
+    workload::{
+        precedence::{self, Activity},
+        secret::{lookup::Candidates, pins, versions::Pins},
+    },
 };
 
 /// The release whose settings can be changed: the stable one, or else that of a failed first

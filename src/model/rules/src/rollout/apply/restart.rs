@@ -18,15 +18,17 @@ use swell_values::{
 
 use super::traffic;
 use crate::{
-    assignment::assigned_sets,
-    availability::batch_answers,
     context::{Context, invalid},
-    data_at_risk,
-    placement::AssignedInstances,
-    precedence::{self, Activity},
     rollout::{
         healing,
         restart_steps::{RestartStep, due_step},
+    },
+    workload::{
+        assignment::assigned_sets,
+        availability::batch_answers,
+        data_at_risk,
+        placement::AssignedInstances,
+        precedence::{self, Activity},
     },
 };
 

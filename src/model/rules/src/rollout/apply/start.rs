@@ -30,12 +30,9 @@ use super::{
     traffic,
 };
 use crate::{
-    accessory::readiness::{self, Readiness},
-    availability,
+    authorization::{cache_trust, policy::check_entry},
     context::{Context, invalid},
-    data_at_risk, detachment,
-    placement::{self, rollouts::misses_services},
-    policy::check_entry,
+    control_plane::detachment,
     rollout::{
         bakes::{self, Circumstances},
         budget::Budget,
@@ -45,7 +42,12 @@ use crate::{
         },
         quarantine::is_stable_working,
     },
-    task, trust,
+    workload::{
+        accessory::readiness::{self, Readiness},
+        availability, data_at_risk,
+        placement::{self, rollouts::misses_services},
+        task,
+    },
 };
 
 /// Starts a blocked rollout, which becomes the running rollout of its deployment.
@@ -150,7 +152,7 @@ pub(super) fn start<T: Tables>(
         preempt(context, &mut deployment, &rollout)?;
     }
 
-    trust::admit(context.tables, &environment, &release)?;
+    cache_trust::admit(context.tables, &environment, &release)?;
     restart::supersede(context, &mut deployment)?;
     traffic::start(
         context,

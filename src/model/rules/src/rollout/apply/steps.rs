@@ -21,11 +21,10 @@ use swell_values::{
 
 use super::{catch_up::follow_stable, event_reason::EventReason, hold, traffic, unreached};
 use crate::{
-    assignment::assigned_release,
+    artifact::duplicates,
     context::{Context, Draft},
-    copies, detachment,
-    placement::rollouts::carriers,
-    port_leases, task,
+    control_plane::detachment,
+    workload::{assignment::assigned_release, placement::rollouts::carriers, port_leases, task},
 };
 
 /// Appends an event about `rollout`. The event names the pipeline, environment and release, so that
@@ -254,7 +253,7 @@ fn make_stable<T: Tables>(
             quarantined.was_working = false;
         }
     }
-    copies::mark_duplicates(context.tables, deployment, &rollout.release)?;
+    duplicates::mark_duplicates(context.tables, deployment, &rollout.release)?;
     detachment::attach::rollout_deployed(context, deployment)?;
     // The failures were those of the replaced release. If this one fails too, the leader
     // records that again.

@@ -27,8 +27,8 @@ use swell_values::{
 
 use crate::{
     context::Context,
-    precedence::{self, Activity},
     rollout::warm::is_warm_enough,
+    workload::precedence::{self, Activity},
 };
 
 /// The bake time divided by this number is the warm-up, in which latency is not judged because

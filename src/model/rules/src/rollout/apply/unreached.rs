@@ -10,7 +10,10 @@ use swell_records::{
 };
 
 use super::catch_up::follow_stable;
-use crate::{context::Context, placement::rollouts::carriers, port_leases};
+use crate::{
+    context::Context,
+    workload::{placement::rollouts::carriers, port_leases},
+};
 
 /// The targets that may keep users on an earlier release although `rollout` is deployed.
 pub(super) fn of_deployed<T: Tables>(

@@ -27,8 +27,8 @@ use super::{
 };
 use crate::{
     context::Context,
-    precedence::{self, Activity},
     rollout::watch::obstacle,
+    workload::precedence::{self, Activity},
 };
 
 /// Takes a step that was decided during the split's round number `round`.

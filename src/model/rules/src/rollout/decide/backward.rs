@@ -11,9 +11,11 @@ use swell_records::{
 
 use super::{Conditions, Next, serving_nothing};
 use crate::{
-    availability::{at_risk, is_stepwise, max_unavailable, zones_of},
-    placement::rollouts::waiting_givers,
     rollout::plan::{BatchInput, next_placed_batch},
+    workload::{
+        availability::{at_risk, is_stepwise, max_unavailable, zones_of},
+        placement::rollouts::waiting_givers,
+    },
 };
 
 pub(super) fn next<T: ReadTables>(

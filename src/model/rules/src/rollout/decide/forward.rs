@@ -15,14 +15,16 @@ use swell_values::units::Millis;
 
 use super::{Conditions, Next, serving_nothing, tasks};
 use crate::{
-    availability::{at_risk, is_stepwise, max_unavailable, returned},
-    placement::rollouts::{is_vacuous, waiting_givers},
-    port_leases,
     rollout::{
         canary,
         plan::{BatchInput, next_placed_batch},
         regions::unhealthy_region,
         shared_failure::verdict_on_failure,
+    },
+    workload::{
+        availability::{at_risk, is_stepwise, max_unavailable, returned},
+        placement::rollouts::{is_vacuous, waiting_givers},
+        port_leases,
     },
 };
 

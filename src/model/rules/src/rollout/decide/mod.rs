@@ -27,8 +27,8 @@ use swell_values::{
 };
 
 use super::planning::{blocked, planned};
-use crate::accessory::readiness::{self, Readiness};
-use crate::policy::{promotion_left, time_for};
+use crate::authorization::policy::{promotion_left, time_for};
+use crate::workload::accessory::readiness::{self, Readiness};
 
 pub use self::{
     cooldown::Cooldown,

@@ -10,7 +10,7 @@ use swell_records::{
 };
 
 use super::Next;
-use crate::task::decide::earlier_migration;
+use crate::workload::task::decide::earlier_migration;
 
 /// Returns the verdict for a task of the current step that has ended. Otherwise returns the wait
 /// for a task that has not ended. None if the step has no task left.

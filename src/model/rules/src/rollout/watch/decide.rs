@@ -24,10 +24,12 @@ use super::{
     recheck::{Comparison, Look},
 };
 use crate::{
-    placement::Reported,
-    precedence::{self, Activity},
-    rise::{Rise, is_elevated},
+    monitoring::failure_rise::{Rise, is_elevated},
     rollout::warm::is_warm_enough,
+    workload::{
+        placement::Reported,
+        precedence::{self, Activity},
+    },
 };
 
 /// The time after a recheck until its failures have left the last minute's figures.

@@ -19,7 +19,7 @@ use swell_values::{
 
 use crate::{
     rollout::{planning::check_release, warm::is_warm_enough},
-    secret::access::replacements,
+    workload::secret::access::replacements,
 };
 
 /// Failures that rise this soon after a flag's change are put down to the flag.

@@ -10,7 +10,7 @@ use swell_records::{
 };
 use swell_values::units::Millis;
 
-use crate::rise::is_elevated;
+use crate::monitoring::failure_rise::is_elevated;
 
 /// The time after which a round may conclude that nothing is wrong, or that both releases are
 /// alike. A request that hangs takes some seconds to count as failed.

@@ -10,7 +10,7 @@ use swell_values::{
 };
 
 use super::*;
-use crate::{image::built::known_layers, release::retention::unnamed_content};
+use crate::artifact::{image::built::known_layers, release::retention::unnamed_content};
 
 const DOCKERFILE: &str = "build.dockerfile = 'Dockerfile'\n[service.web]\n";
 

@@ -1,0 +1,15 @@
+//! What is wrong now, and who is told.
+//!
+//! - `health`: how a deployment is doing
+//! - `failure_rise`: whether failures have risen above their usual rate
+//! - `failing_requests`: whether a deployment fails its users, and why
+//! - `condition`: the one list of what is wrong
+//! - `remedy`: what would help
+//! - `notification`: which events are sent to people
+
+pub mod condition;
+pub mod failing_requests;
+pub mod failure_rise;
+pub mod health;
+pub mod notification;
+pub mod remedy;

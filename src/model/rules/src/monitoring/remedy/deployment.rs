@@ -1,0 +1,196 @@
+//! What a person should do about a deployment or a rollout that is stuck (invariant 22). This is
+//! the one source of the hints of the status, of `swell why` and of conditions.
+
+use swell_records::{
+    domain::Maintenance,
+    fleet::connected,
+    pipeline::Pipeline,
+    remedy::Remedy,
+    rollout::{BlockReason, Deployment, Evidence, PauseReason, Rollout, RolloutHead, WaitReason},
+    tables::{ReadTables, TablesError, key},
+};
+use swell_values::ids::{DeploymentId, RolloutId};
+
+use super::{running, starting, waits};
+use crate::{
+    artifact::release::default::default_release,
+    monitoring::health::DeploymentHealth,
+    rollout::decide::{Conditions, next},
+    workload::accessory::{compare, defining_release},
+};
+
+/// What a person should do about `deployment`, best first. Empty if it is healthy, or if it only
+/// needs time. The remedies are those of the root cause, which may be an accessory or a target.
+pub fn for_deployment<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Vec<Remedy>, TablesError> {
+    let health = DeploymentHealth::of(tables, deployment, &connected(tables)?)?;
+    for_health(tables, deployment, &health)
+}
+
+/// Like [`for_deployment`], for a caller that has read the deployment's `health` already.
+pub fn for_health<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Remedy>, TablesError> {
+    // Most commands are refused or queued while a rollout is open, so one that cannot go on comes
+    // first. The rollout that is next in line matters only if nothing is ahead of it.
+    let open = deployment.rollback.or(deployment.rollout).or(deployment.next);
+    if let Some(id) = open {
+        let remedies = for_open_rollout(tables, id)?;
+        let is_starting = deployment.stable.is_none();
+        // An outage is more urgent than a deploy that waits for an approval or a freeze's end.
+        let has_outage = deployment.running_rollout().is_none() && health.state().is_broken();
+        if is_starting || !remedies.is_empty() && !has_outage {
+            return Ok(remedies);
+        }
+        return Ok(joined(for_running(tables, deployment, health)?, remedies));
+    }
+
+    if deployment.stable.is_some() {
+        let remedies = for_running(tables, deployment, health)?;
+        return if remedies.is_empty() { for_hold(tables, deployment) } else { Ok(remedies) };
+    }
+    if deployment.is_detached() {
+        let remedies = for_accessories(tables, deployment)?;
+        if !remedies.is_empty() {
+            return Ok(remedies);
+        }
+        return starting::for_detached(tables, deployment);
+    }
+    starting::for_stopped(tables, deployment)
+}
+
+/// What a person should do about an open rollout that waits for `wait`, best first.
+pub fn for_wait<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    wait: &WaitReason,
+) -> Result<Vec<Remedy>, TablesError> {
+    // The recursion ends, because an earlier rollout has begun or is a rollback, and an accessory
+    // has no accessories.
+    match wait {
+        WaitReason::Blocked(BlockReason::Rollout(earlier)) => for_open_rollout(tables, *earlier),
+        WaitReason::Blocked(BlockReason::Accessory { accessory, .. }) => {
+            let id = DeploymentId::new(accessory, &rollout.environment);
+            for_deployment(tables, &Deployment::load(tables, &id)?)
+        }
+        WaitReason::Blocked(BlockReason::Promotion(promotion)) => {
+            let id = DeploymentId::new(&rollout.pipeline, &promotion.from);
+            let there = Deployment::load(tables, &id)?;
+            let health = DeploymentHealth::of(tables, &there, &connected(tables)?)?;
+            for_running(tables, &there, &health)
+        }
+        WaitReason::Paused { reason: PauseReason::Inconclusive(Evidence::Maintenance), .. }
+            if Maintenance::of(tables, &rollout.deployment_id())?.is_some() =>
+        {
+            Ok(vec![Remedy::EndMaintenance(rollout.deployment_id()), Remedy::Abort(rollout.id)])
+        }
+        _ => {
+            let own = waits::remedies(rollout, wait);
+            if !waits::may_be_symptom(wait) {
+                return Ok(own);
+            }
+            let deployment = Deployment::load(tables, &rollout.deployment_id())?;
+            let health = DeploymentHealth::of(tables, &deployment, &connected(tables)?)?;
+            Ok(joined(for_causes(tables, &deployment, &health)?, own))
+        }
+    }
+}
+
+fn for_open_rollout<T: ReadTables>(tables: &T, id: RolloutId) -> Result<Vec<Remedy>, TablesError> {
+    let Some(head) = tables.get::<RolloutHead>(&key(id.0))? else { return Ok(Vec::new()) };
+    let rollout = Rollout::with_head(tables, head)?;
+    let seen = Conditions::from_state(tables, &rollout, rollout.elapsed)?;
+    match next(tables, &rollout, &seen)?.waits_for {
+        Some(wait) => for_wait(tables, &rollout, &wait),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// The remedies of a deployment that has a stable release. The release is suspected last.
+fn for_running<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Remedy>, TablesError> {
+    let is_broken = health.state().is_broken();
+    let causes = if is_broken { for_causes(tables, deployment, health)? } else { Vec::new() };
+    Ok(joined(causes, running::for_releases(tables, deployment, health)?))
+}
+
+/// The remedies for what the instances run on or need, which no other release would mend.
+fn for_causes<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Remedy>, TablesError> {
+    let of_targets = running::for_targets(tables, deployment, health)?;
+    if !health.blames_release() {
+        return Ok(of_targets);
+    }
+    Ok(joined(for_accessories(tables, deployment)?, of_targets))
+}
+
+/// The remedies of the first accessory that `owner` needs and that does not serve.
+fn for_accessories<T: ReadTables>(
+    tables: &T,
+    owner: &Deployment,
+) -> Result<Vec<Remedy>, TablesError> {
+    let Some(release) = defining_release(tables, &owner.as_recorded())? else {
+        return Ok(Vec::new());
+    };
+    for status in compare(tables, &owner.id(), &release.file)? {
+        let accessory = status.deployment;
+        let name = accessory.pipeline.accessory();
+        if !name.is_some_and(|name| release.file.accessory.contains_key(&name)) {
+            continue;
+        }
+        let health = DeploymentHealth::of(tables, &accessory, &connected(tables)?)?;
+        if health.services.values().any(|service| service.serving > 0) {
+            continue;
+        }
+        let mut remedies = for_health(tables, &accessory, &health)?;
+        remedies.retain(|remedy| !matches!(remedy, Remedy::Undeploy(_)));
+        if !remedies.is_empty() {
+            return Ok(remedies);
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// A hold needs a person only once it keeps a newer release back.
+fn for_hold<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Vec<Remedy>, TablesError> {
+    let Some(hold) = &deployment.hold else { return Ok(Vec::new()) };
+    let Some(pipeline) = tables.get::<Pipeline>(&key(deployment.pipeline.as_str()))? else {
+        return Ok(Vec::new());
+    };
+    let Some(newest) = default_release(tables, &pipeline)? else { return Ok(Vec::new()) };
+    let is_tried = deployment.history.iter().any(|past| past.release == newest.id);
+    if is_tried || newest.created_at <= hold.at {
+        return Ok(Vec::new());
+    }
+    Ok(vec![Remedy::LiftHold(deployment.id())])
+}
+
+/// `first`, followed by those of `rest` that it lacks.
+fn joined(mut first: Vec<Remedy>, rest: Vec<Remedy>) -> Vec<Remedy> {
+    for remedy in rest {
+        if !first.contains(&remedy) {
+            first.push(remedy);
+        }
+    }
+    first
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod operator;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,363 @@
+//! Follows the remedies from each kind of trouble until the deployment is healthy.
+
+use swell_records::{
+    failing_requests::{FailingRequests, RequestFault},
+    fleet::{EnvironmentAction, FleetAction},
+    protection::{Protection, ProtectionAction},
+    remedy::Remedy,
+    rollout::{Purpose, RolloutAction, RolloutState, Verdict, WaitReason},
+    tables::Record,
+};
+use swell_values::{
+    check::{Check, Removal},
+    ids::ReleaseId,
+    testing::name,
+};
+
+use super::operator::{Site, shop};
+use crate::{
+    monitoring::condition::find_in_state,
+    rollout::way_back::way_back,
+    testing::{World, info},
+};
+
+const APP: &str = "service.web.command = ['web']\n";
+const WITH_DATA: &str = "service.web = { command = ['web'], data = ['uploads'] }\n";
+const MIGRATING: &str = "service.web.command = ['web']\ntask.migrate.command = ['migrate']\n\
+    deploy.production.before = 'migrate'\n";
+const DB: &str = "accessory.db = { command = ['db'], ports.sql = 5432, data = ['rows'] }\n";
+
+fn with_database(targets: u32) -> Site {
+    Site::running(targets, &format!("{MIGRATING}{DB}"))
+}
+
+fn home_of_database(site: &Site) -> u32 {
+    site.disks.first().unwrap().0
+}
+
+fn refusal_of_deploy(site: &mut Site, release: &str) -> &'static str {
+    site.world.start(&name(release), Purpose::Deploy).unwrap_err().code()
+}
+
+#[test]
+fn healthy_deployment_and_running_rollout_need_nothing() {
+    let mut site = with_database(2);
+    assert_eq!(site.remedies(), []);
+    site.request();
+    assert_eq!(site.remedies(), []);
+}
+
+#[test]
+fn new_machine_with_copies_of_the_data_starts_the_accessory_first() {
+    let mut site = with_database(1);
+    site.restore_with_empty_targets(&[0].into(), true);
+    assert_eq!(site.follow_remedies(), ["ApplyAccessory", "Deploy"]);
+}
+
+#[test]
+fn restored_data_is_refused_without_the_check() {
+    let mut site = with_database(1);
+    site.restore_with_empty_targets(&[0].into(), true);
+    let _removal = Removal::of(Some(Check::RestoredDataFound));
+    assert_eq!(site.world.refused(World::applying("db", |_| ())), "data_unlocated");
+}
+
+#[test]
+fn deploy_that_would_wait_for_a_stopped_accessory_is_refused_with_its_remedy() {
+    let mut site = with_database(1);
+    site.restore_with_empty_targets(&[0].into(), true);
+    let refusal = site.world.start(&name("shop@1"), Purpose::Deploy).unwrap_err();
+    assert_eq!(refusal.code(), "accessory_stopped");
+    assert_eq!(refusal.remedies()[0], site.remedies()[0]);
+}
+
+#[test]
+fn conditions_have_the_remedies_of_their_deployment() {
+    let mut site = with_database(1);
+    site.restore_with_empty_targets(&[0].into(), true);
+    let conditions = find_in_state(&site.world.tables, site.world.now).unwrap();
+    let of_shop = conditions.iter().find(|found| found.pipeline == Some(name("shop")));
+    assert_eq!(of_shop.unwrap().remedies, site.remedies());
+}
+
+#[test]
+fn new_machine_with_copies_starts_a_service_on_its_own_data() {
+    let mut site = Site::running(1, WITH_DATA);
+    site.restore_with_empty_targets(&[0].into(), true);
+    assert_eq!(site.follow_remedies(), ["Deploy"]);
+}
+
+#[test]
+fn new_machine_without_the_data_starts_only_once_a_person_has_decided() {
+    for (has_spares, decision) in [(true, "MoveCopied"), (false, "MoveEmpty")] {
+        let mut site = with_database(1);
+        site.restore_with_empty_targets(&[0].into(), true);
+        site.disks.clear();
+        site.has_spares = has_spares;
+        assert_eq!(
+            site.follow_remedies(),
+            ["ApplyAccessory", decision, "ApplyAccessory", "Deploy"]
+        );
+
+        let mut site = Site::running(1, WITH_DATA);
+        site.restore_with_empty_targets(&[0].into(), true);
+        site.disks.clear();
+        site.has_spares = has_spares;
+        assert_eq!(site.follow_remedies(), ["Deploy", decision, "Deploy"]);
+    }
+}
+
+#[test]
+fn old_machine_that_runs_nothing_may_have_an_outdated_copy() {
+    let mut site = with_database(1);
+    site.restore_with_empty_targets(&[0].into(), false);
+    assert_eq!(site.world.refused(World::applying("db", |_| ())), "data_unlocated");
+    assert_eq!(site.follow_remedies(), ["MoveCopied", "ApplyAccessory", "Deploy"]);
+}
+
+#[test]
+fn restore_whose_only_target_is_gone_leads_to_another_one() {
+    let mut site = with_database(1);
+    site.restore_with_empty_targets(&Default::default(), true);
+    site.lose(0);
+    site.has_spares = false;
+    assert_eq!(site.follow_remedies(), ["RemoveTarget", "AddTarget", "MoveEmpty"]);
+}
+
+#[test]
+fn restored_release_that_fails_is_not_advised_again() {
+    let mut site = Site::running(1, APP);
+    site.restore_with_empty_targets(&[0].into(), true);
+    site.broken.insert(name("shop@1"));
+    assert_eq!(site.follow_remedies(), ["Deploy", "PushFix"]);
+}
+
+#[test]
+fn deploy_behind_a_paused_one_has_the_remedy_of_the_pause() {
+    let mut site = Site::running(2, APP);
+    let rollout = site.request();
+    site.world.ok(RolloutAction::Pause { rollout, why: None });
+    let waiting = site.request();
+
+    let waiting = site.world.rollout(waiting);
+    let wait = WaitReason::Blocked(waiting.blocked.clone().unwrap());
+    let remedies = super::for_wait(&site.world.tables, &waiting, &wait).unwrap();
+    assert_eq!(remedies[0], Remedy::Resume(rollout));
+    assert_eq!(site.follow_remedies(), ["Resume"]);
+}
+
+#[test]
+fn frozen_and_unapproved_deploy_goes_on() {
+    let mut site = Site::running(2, APP);
+    let protection = Protection { approvals: 1, ..Protection::default() };
+    let environment = name("production");
+    site.world.ok(ProtectionAction::Protect { environment, protection, why: None });
+    site.world.ok(EnvironmentAction::Freeze { name: name("production"), why: "sale".into() });
+    site.request();
+
+    let mut taken = site.follow_remedies();
+    taken.sort();
+    assert_eq!(taken, ["Approve", "Unfreeze"]);
+}
+
+#[test]
+fn hold_needs_a_person_once_it_keeps_a_release_back() {
+    let mut site = Site::running(2, APP);
+    let rollout = site.request();
+    site.world.ok(RolloutAction::Abort { rollout, why: None });
+    assert_eq!(site.remedies(), []);
+
+    site.push();
+    assert_eq!(site.follow_remedies(), ["LiftHold"]);
+}
+
+#[test]
+fn migration_with_an_unknown_outcome_is_resolved() {
+    let mut site = with_database(2);
+    site.loses_migrations = true;
+    site.request();
+    assert_eq!(site.follow_remedies(), ["ResolveTask"]);
+}
+
+#[test]
+fn failed_first_deploy_needs_a_fix() {
+    let mut site = Site::new(2, APP);
+    site.broken.insert(name("shop@1"));
+    site.deploy();
+    assert_eq!(site.follow_remedies(), ["PushFix"]);
+}
+
+#[test]
+fn accessory_that_fails_its_first_start_needs_a_fix() {
+    let mut site = Site::new(2, &format!("{APP}{DB}"));
+    site.broken.insert(name("shop+db@2"));
+    site.deploy();
+    assert_eq!(site.follow_remedies(), ["PushFix"]);
+}
+
+#[test]
+fn undeployed_accessory_is_applied() {
+    let mut site = with_database(2);
+    let pipeline = name("shop+db");
+    site.world.ok(EnvironmentAction::Undeploy { name: name("production"), pipeline, why: None });
+    assert_eq!(site.follow_remedies(), ["ApplyAccessory"]);
+}
+
+#[test]
+fn deploy_that_waits_for_a_drained_database_has_the_remedy_of_that_target() {
+    let mut site = with_database(2);
+    let target = info(home_of_database(&site)).name;
+    site.world.ok(FleetAction::Drain { name: target.clone(), why: None, allow_outage: true });
+    site.settle();
+    site.deploy();
+
+    let remedies = super::for_deployment(&site.world.tables, &site.world.deployment()).unwrap();
+    assert_eq!(remedies, [Remedy::Uncordon(target)]);
+    assert_eq!(site.follow_remedies(), ["Uncordon"]);
+}
+
+#[test]
+fn lost_target_of_the_database_returns_or_is_replaced() {
+    for (has_spares, expected) in
+        [(true, &["StartAgent"][..]), (false, &["RemoveTarget", "MoveEmpty"])]
+    {
+        let mut site = with_database(2);
+        site.has_spares = has_spares;
+        site.lose(home_of_database(&site));
+        assert_eq!(site.follow_remedies(), expected);
+    }
+}
+
+#[test]
+fn lost_data_is_put_back_or_given_up() {
+    for (has_spares, expected) in [(true, "MoveCopied"), (false, "MoveEmpty")] {
+        let mut site = with_database(2);
+        site.disks.clear();
+        site.has_spares = has_spares;
+        assert_eq!(site.follow_remedies(), [expected]);
+    }
+}
+
+#[test]
+fn deployment_without_a_target_gets_one() {
+    let mut site = Site::running(1, APP);
+    site.world.ok(FleetAction::Drain { name: info(0).name, why: None, allow_outage: true });
+    assert_eq!(site.follow_remedies(), ["Uncordon"]);
+
+    site.has_spares = false;
+    site.lose(0);
+    assert_eq!(site.follow_remedies(), ["RemoveTarget", "AddTarget"]);
+}
+
+#[test]
+fn cordoned_target_that_keeps_a_broken_release_is_uncordoned() {
+    let mut site = Site::running(2, APP);
+    site.world.ok(FleetAction::Cordon { name: info(0).name, why: "debugging".into() });
+    site.deploy();
+    site.broken.insert(name("shop@1"));
+    assert_eq!(site.follow_remedies(), ["Uncordon"]);
+}
+
+#[test]
+fn releases_that_break_are_left_one_by_one_until_only_a_fix_helps() {
+    let mut site = Site::running(2, APP);
+    site.deploy();
+    site.deploy();
+    site.broken.insert(name("shop@3"));
+    assert_eq!(site.follow_remedies(), ["RollBack"]);
+
+    site.broken.extend([name("shop@1"), name("shop@2")]);
+    assert_eq!(site.follow_remedies(), ["RollBack", "PushFix"]);
+}
+
+/// Three deploys, and a person's rollback from `shop@3`, which worked, to `shop@2`.
+fn rolled_back(is_goal_broken: bool) -> Site {
+    let mut site = Site::running(2, APP);
+    site.deploy();
+    site.deploy();
+    if is_goal_broken {
+        site.broken.insert(name("shop@2"));
+    }
+    site.world.start(&name("shop@2"), Purpose::Rollback).unwrap();
+    site.settle();
+    site
+}
+
+/// The instances of `shop@2` pass their probes, and fail every request, as with an old password.
+fn fail_requests(site: &mut Site) {
+    let fault = RequestFault::Release { number: 2, is_other_sound: false };
+    site.world.ok(EnvironmentAction::RecordFailingRequests {
+        name: name("production"),
+        pipeline: name("shop"),
+        failing: Some(FailingRequests { requests: 152, errors: 152, fault }),
+    });
+}
+
+#[test]
+fn rollback_that_breaks_the_site_is_undone_with_one_command() {
+    let mut site = rolled_back(false);
+    fail_requests(&mut site);
+    let working: ReleaseId = name("shop@3");
+    let deployment = site.world.deployment();
+    assert!(deployment.uses().needed.contains(&working), "its artifact may be deleted");
+    assert_eq!(way_back(&site.world.tables, &deployment).unwrap(), Some(working.clone()));
+    assert_eq!(site.remedies(), [Remedy::RollBack { deployment: shop(), to: Some(working) }]);
+
+    assert_eq!(site.follow_remedies(), ["RollBack"]);
+    assert_eq!(site.world.deployment().stable, Some(name("shop@3")));
+}
+
+#[test]
+fn rollback_that_fails_is_undone_with_one_command() {
+    let mut site = rolled_back(true);
+    assert_eq!(site.world.deployment().history[0].end, RolloutState::Failed);
+    assert_eq!(site.follow_remedies(), ["Deploy"]);
+    assert_eq!(site.world.assigned(0), Some(name("shop@3")));
+}
+
+#[test]
+fn rollback_that_fails_without_a_fault_of_its_release_is_tried_again() {
+    let mut site = Site::running(2, APP);
+    site.deploy();
+    let rollback = site.world.start(&name("shop@1"), Purpose::Rollback).unwrap();
+    site.world.change_wave(rollback);
+    site.world.judge(rollback, Verdict::Fail).unwrap();
+
+    assert_eq!(site.follow_remedies(), ["RollBack"]);
+    assert_eq!(site.world.deployment().stable, Some(name("shop@1")));
+}
+
+#[test]
+fn quarantine_holds_while_the_present_release_works() {
+    let mut site = rolled_back(false);
+    assert_eq!(refusal_of_deploy(&mut site, "shop@3"), "quarantined");
+
+    fail_requests(&mut site);
+    let removal = Removal::of(Some(Check::WayBack));
+    assert_eq!(refusal_of_deploy(&mut site, "shop@3"), "quarantined");
+    drop(removal);
+    site.world.start(&name("shop@3"), Purpose::Deploy).unwrap();
+}
+
+#[test]
+fn quarantine_gives_way_to_a_copy_of_the_release_that_worked() {
+    let mut site = rolled_back(false);
+    let build = site.world.request(9);
+    let copy = site.world.built(build, 3, &site.file);
+    assert_eq!(refusal_of_deploy(&mut site, &copy.to_string()), "quarantined");
+
+    fail_requests(&mut site);
+    site.world.start(&copy, Purpose::Deploy).unwrap();
+}
+
+#[test]
+fn quarantine_of_a_release_that_never_worked_holds_in_an_outage() {
+    let mut site = rolled_back(false);
+    let rollout = site.request();
+    site.world.change_wave(rollout);
+    site.world.judge(rollout, Verdict::Fail).unwrap();
+    site.settle();
+
+    fail_requests(&mut site);
+    assert_eq!(refusal_of_deploy(&mut site, "shop@4"), "quarantined");
+}

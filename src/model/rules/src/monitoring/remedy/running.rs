@@ -1,0 +1,257 @@
+//! The remedies for a deployment that should be running: first for its targets, then for its
+//! releases.
+
+use std::collections::BTreeMap;
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    cluster::Cluster,
+    fleet::{
+        Environment, Target, cordoned_of, lost_of,
+        observation::{Observation, observation_key},
+    },
+    health::TargetHealth,
+    placement::{Absence, Shortfall},
+    remedy::{Look, Remedy, Step},
+    rollout::{Deployment, Purpose, Rollout, RolloutState, default_goal},
+    tables::{ReadTables, TablesError, key},
+};
+use swell_values::ids::{EnvironmentName, ServiceName};
+
+use super::targets::{away, first_of, move_data};
+use crate::{
+    monitoring::{failing_requests::Advice, health::DeploymentHealth},
+    rollout::way_back::way_back,
+};
+
+/// The most cordoned targets that are read in the search for a drained one.
+const CORDONED_READ_MAX: usize = 100;
+
+/// The remedies for the first problem that a target or a gateway has.
+pub(super) fn for_targets<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Remedy>, TablesError> {
+    for (name, service) in &health.services {
+        if let Some(shortfall) = &service.shortfall {
+            return for_shortfall(tables, deployment, name, shortfall);
+        }
+    }
+
+    let broken = for_broken_target(tables, deployment, health)?;
+    if !broken.is_empty() {
+        return Ok(broken);
+    }
+
+    // A target that is away matters less than a release that fails on all others.
+    let unreachable = health.targets(TargetHealth::Unreachable);
+    let lost = lost_of(tables, &unreachable)?;
+    if let Some(target) = first_of(tables, if lost.is_empty() { &unreachable } else { &lost })?
+        && health.count(TargetHealth::Unhealthy) == 0
+    {
+        return Ok(away(target.info.name, !lost.is_empty()));
+    }
+    Ok(if health.lacks_gateway { vec![Step::StartGateway.into()] } else { Vec::new() })
+}
+
+fn for_shortfall<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+    shortfall: &Shortfall,
+) -> Result<Vec<Remedy>, TablesError> {
+    let environment = &deployment.environment;
+    let entry = deployment.placement.entries(service).next();
+    let select = entry.map(|entry| entry.demand.select.clone()).unwrap_or_default();
+    let labels = wanted_labels(tables, environment, select)?;
+    let add_target = Remedy::from(Step::AddTarget(environment.clone()));
+
+    Ok(match shortfall {
+        Shortfall::NoTarget { .. } => {
+            uncordon_drained(tables, &labels)?.into_iter().chain([add_target]).collect()
+        }
+        Shortfall::TooFewTargets { targets, per_target } => {
+            let instances = u32::try_from(*targets).unwrap_or(u32::MAX).saturating_mul(*per_target);
+            let scale =
+                Remedy::Scale { deployment: deployment.id(), service: service.clone(), instances };
+            uncordon_drained(tables, &labels)?.into_iter().chain([add_target, scale]).collect()
+        }
+        Shortfall::DataAway { target, absence: Absence::Drained } => {
+            vec![Remedy::Uncordon(target.clone())]
+        }
+        Shortfall::DataAway { target, absence: Absence::NotSelected } => {
+            vec![Remedy::Label { target: target.clone(), labels }]
+        }
+        Shortfall::DataAway { target, absence: Absence::Lost } => away(target.clone(), true),
+        Shortfall::DataRemoved => move_data(tables, deployment, service, None)?,
+    })
+}
+
+/// The labels that a target needs to be in `environment`, together with those of `select`.
+fn wanted_labels<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+    mut select: BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, TablesError> {
+    if let Some(environment) = tables.get::<Environment>(&key(environment.as_str()))? {
+        select.extend(environment.selector);
+    }
+    Ok(select)
+}
+
+fn uncordon_drained<T: ReadTables>(
+    tables: &T,
+    labels: &BTreeMap<String, String>,
+) -> Result<Option<Remedy>, TablesError> {
+    // No selector finds a drained target, so its labels are compared here.
+    let mut all = RoaringBitmap::new();
+    all.insert_range(0..Cluster::load(tables)?.next_target);
+    for index in cordoned_of(tables, &all)?.iter().take(CORDONED_READ_MAX) {
+        if let Some(target) = tables.get::<Target>(&key(index))?
+            && target.is_drained
+            && labels.iter().all(|(name, value)| target.info.labels.get(name) == Some(value))
+        {
+            return Ok(Some(Remedy::Uncordon(target.info.name)));
+        }
+    }
+    Ok(None)
+}
+
+/// The remedies for the first unhealthy target, if its trouble is its own.
+fn for_broken_target<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Remedy>, TablesError> {
+    let unhealthy = health.targets(TargetHealth::Unhealthy);
+    let Some(target) = first_of(tables, &unhealthy)? else { return Ok(Vec::new()) };
+    let name = target.info.name;
+    let seen: Option<Observation> = tables.get(&observation_key(&deployment.id(), target.index))?;
+    let failure = seen.and_then(|seen| seen.report.failure);
+
+    if let Some(service) = failure.as_ref().and_then(|failure| failure.missing_data.as_ref()) {
+        return move_data(tables, deployment, service, Some(name));
+    }
+    if deployment.running_rollout().is_some() || deployment.quarantine_of_stable().is_some() {
+        return Ok(Vec::new());
+    }
+
+    let retained = deployment.retained.iter().map(|(_, targets)| targets);
+    let retained = retained.fold(RoaringBitmap::new(), |all, targets| all | targets);
+    if target.cordoned.is_some() && retained.contains(target.index) {
+        // It keeps a release that the other targets have left.
+        return Ok(vec![Remedy::Uncordon(name)]);
+    }
+
+    let is_machine = failure.is_some_and(|failure| failure.service.is_none());
+    let works_elsewhere = health.count(TargetHealth::Healthy) > unhealthy.len();
+    if !is_machine && !works_elsewhere {
+        return Ok(Vec::new());
+    }
+    let drain = Remedy::Drain { target: name.clone(), allow_outage: false };
+    Ok(vec![Step::RepairTarget(name).into(), drain])
+}
+
+/// The remedies if a release or a flag is at fault, or if a person has to choose a release.
+pub(super) fn for_releases<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Remedy>, TablesError> {
+    let id = deployment.id();
+    let is_idle = deployment.running_rollout().is_none();
+    if let Some(watch) = deployment.open_watch()
+        && deployment.recheck().is_some_and(|recheck| recheck.stage.is_held())
+    {
+        let keep = Remedy::Promote { rollout: watch.rollout, force: false };
+        return Ok(vec![Remedy::RollBack { deployment: id, to: None }, keep]);
+    }
+    if is_idle && deployment.quarantine_of_stable().is_some() {
+        return after_failed_rollback(tables, deployment);
+    }
+    // A running rollout judges its own instances.
+    let has_crashes = is_idle && health.count(TargetHealth::Unhealthy) > 0;
+    if !has_crashes && health.failing.is_none() {
+        return if is_idle {
+            after_failed_revert(tables, deployment, health)
+        } else {
+            Ok(Vec::new())
+        };
+    }
+
+    let logs = Remedy::from(Look::Logs(id.clone()));
+    Ok(match Advice::of(tables, deployment)? {
+        Advice::RestoreInstances if !has_crashes => Vec::new(),
+        Advice::RestoreInstances | Advice::RollBack | Advice::UndoRollback(_) => {
+            go_back(tables, deployment)?
+        }
+        Advice::AbortRollout(rollout) => vec![Remedy::Abort(rollout)],
+        Advice::Promote(rollout) | Advice::AwaitRollout(rollout) => {
+            vec![Remedy::SkipBakes(rollout)]
+        }
+        Advice::UndoFlag(flag) => vec![Remedy::UndoFlag { deployment: id, flag }],
+        Advice::FindSharedCause => vec![Step::FindSharedCause.into(), logs],
+        Advice::DeployFix { .. } => vec![Step::PushFix.into(), logs],
+        // A broken accessory has remedies of its own, and one that has restarted needs none.
+        Advice::CheckAccessory(_)
+        | Advice::AwaitWatch(_)
+        | Advice::AwaitRollback(_)
+        | Advice::AwaitReboot => Vec::new(),
+    })
+}
+
+/// A target that has missed the deadline to go back, and is still starting, is not merely slow.
+fn after_failed_revert<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Remedy>, TablesError> {
+    if deployment.history.first().is_none_or(|last| last.end != RolloutState::Failed) {
+        return Ok(Vec::new());
+    }
+    let stuck = first_of(tables, &health.targets(TargetHealth::Starting))?;
+    Ok(Vec::from_iter(stuck.map(|target| Step::RepairTarget(target.info.name).into())))
+}
+
+/// The stable release is quarantined, and some targets have not left it.
+fn after_failed_rollback<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Vec<Remedy>, TablesError> {
+    let mut remedies = go_back(tables, deployment)?;
+    let tries = deployment.history.iter().take_while(|past| past.end != RolloutState::Deployed);
+    let mut failed = tries.filter(|past| past.end == RolloutState::Failed);
+    let Some(last) = failed.next() else { return Ok(remedies) };
+    let Some(rollback) = Rollout::load(tables, last.rollout)? else { return Ok(remedies) };
+
+    // If no instance of its release has failed, its targets were the cause, so the person's
+    // rollback deserves a second try.
+    let has_release_failed = rollback.failures.iter().any(|one| one.failure.service.is_some());
+    if rollback.purpose == Purpose::Rollback && !has_release_failed && failed.next().is_none() {
+        let to = Some(last.release.clone());
+        remedies.insert(0, Remedy::RollBack { deployment: deployment.id(), to });
+    }
+    Ok(remedies)
+}
+
+/// The command that takes the way back, or else a fix.
+fn go_back<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Vec<Remedy>, TablesError> {
+    let id = deployment.id();
+    let Some(release) = way_back(tables, deployment)? else {
+        return Ok(vec![Step::PushFix.into(), Look::Logs(id).into()]);
+    };
+    if Some(&release) == default_goal(tables, deployment)?.as_ref() {
+        return Ok(vec![Remedy::RollBack { deployment: id, to: None }]);
+    }
+    if Some(&release) != deployment.stable.as_ref() {
+        return Ok(vec![Remedy::RollBack { deployment: id, to: Some(release) }]);
+    }
+
+    let consent = Default::default();
+    Ok(vec![if id.pipeline.is_accessory() {
+        Remedy::ApplyAccessory { accessory: id, release: None, force: true, consent }
+    } else {
+        Remedy::Deploy { deployment: id, release: Some(release), consent }
+    }])
+}

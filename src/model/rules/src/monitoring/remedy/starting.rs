@@ -1,0 +1,311 @@
+//! The remedies for a deployment that has no stable release and no open rollout: one that a
+//! restore has detached, one whose first deploy failed, and an accessory that does not run.
+
+use swell_records::{
+    accessory::AccessoryRejection,
+    pipeline::Pipeline,
+    rejection::{Rejection, RuleError},
+    release::{Release, release_key},
+    remedy::{Look, Manage, Remedy, Step},
+    restore::{Consent, RestoreRejection},
+    rollout::{Deployment, EndReason, RollbackReason, Rollout, RolloutHead, RolloutState},
+    tables::{ReadTables, TablesError, key},
+};
+use swell_values::{
+    ids::{DeploymentId, ReleaseId},
+    subject::Subject,
+};
+
+use super::targets::{away, first_of, move_data};
+use crate::{
+    artifact::release::default::default_release,
+    control_plane::detachment::{Comparison, Difference, data::check_data_located},
+    rollout::blame::targets_to_blame,
+    workload::accessory::{awaits_owner, defining_release},
+};
+
+/// What ends the detachment of `deployment`, once its accessories serve.
+pub(super) fn for_detached<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Vec<Remedy>, TablesError> {
+    let Some(comparison) = Comparison::of(tables, deployment)? else { return Ok(Vec::new()) };
+    if comparison.differences.is_empty() {
+        // It attaches by itself.
+        return Ok(Vec::new());
+    }
+    let before = before_start(tables, deployment, &comparison)?;
+    if !before.is_empty() {
+        return Ok(before);
+    }
+
+    let undeploy = Remedy::Undeploy(deployment.id());
+    if comparison.lacks_environment {
+        return Ok(vec![Manage::CreateEnvironment.into(), undeploy]);
+    }
+    if comparison.lacks_pipeline {
+        return Ok(vec![Manage::CreatePipeline.into(), undeploy]);
+    }
+    let owner = Deployment::load(tables, &deployment.id().owner())?;
+    if awaits_owner(tables, deployment)? {
+        return if owner.open_rollouts().next().is_some() {
+            Ok(Vec::new())
+        } else {
+            for_detached(tables, &owner)
+        };
+    }
+
+    let known = known_release(tables, deployment, &owner, &comparison)?;
+    let mut remedies = start(tables, deployment, known)?;
+    remedies.push(undeploy);
+    Ok(remedies)
+}
+
+/// What has to be settled before any release may start: missing targets, and the place of data.
+fn before_start<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    comparison: &Comparison,
+) -> Result<Vec<Remedy>, TablesError> {
+    for difference in &comparison.differences {
+        match difference {
+            Difference::Silent(targets) if !targets.names.is_empty() => {
+                return Ok(away(targets.names[0].clone(), true));
+            }
+            Difference::Strangers(targets) if !targets.names.is_empty() => {
+                let join = Step::JoinAgain(targets.names[0].clone());
+                return Ok(vec![join.into(), Remedy::start(&deployment.id(), Consent::default())]);
+            }
+            Difference::Data { service, reported, .. } => {
+                let mut remedies =
+                    move_data(tables, deployment, service, reported.names.first().cloned())?;
+                // The data is there, so there is nothing to give up.
+                remedies.truncate(1);
+                return Ok(remedies);
+            }
+            _ => {}
+        }
+    }
+
+    let Some(recorded) = release(tables, comparison.recorded.as_ref())? else {
+        return Ok(Vec::new());
+    };
+    match check_data_located(tables, deployment, &recorded) {
+        Err(RuleError::Rejected(Rejection::Restore(RestoreRejection::DataUnconfirmed {
+            service,
+            target,
+            ..
+        }))) => move_data(tables, deployment, &service, target),
+        Err(RuleError::Tables(error)) => Err(error),
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// The application's release that is known to have run, and that may run again. None if the fleet
+/// has run a later one which the restored cluster lacks.
+fn known_release<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    owner: &Deployment,
+    comparison: &Comparison,
+) -> Result<Option<Release>, TablesError> {
+    if deployment.pipeline.is_accessory() {
+        return defining_release(tables, &owner.as_recorded());
+    }
+    if deployment.detached.as_ref().is_some_and(|detachment| detachment.has_lost_release) {
+        return Ok(None);
+    }
+    let recorded = deployment.as_recorded();
+    let running = comparison.running.iter().map(|(release, _)| release);
+    let mut known = running.chain(&recorded.stable).chain(recorded.former(None));
+    release(tables, known.find(|release| !deployment.is_quarantined(release)))
+}
+
+/// What starts a deployment that is not detached. Empty if nobody wants it to run.
+pub(super) fn for_stopped<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Vec<Remedy>, TablesError> {
+    if let Some(name) = deployment.pipeline.accessory() {
+        let owner = Deployment::load(tables, &deployment.id().owner())?.as_recorded();
+        return match defining_release(tables, &owner)? {
+            Some(source) if owner.is_in_use() && source.file.accessory.contains_key(&name) => {
+                start(tables, deployment, Some(source))
+            }
+            // The application's first deploy starts it.
+            _ if owner.open_rollouts().next().is_none() => for_stopped(tables, &owner),
+            _ => Ok(Vec::new()),
+        };
+    }
+
+    let Some(last) = deployment.history.first() else { return Ok(Vec::new()) };
+    let head: Option<RolloutHead> = tables.get(&key(last.rollout.0))?;
+    let was_refused =
+        head.is_some_and(|head| matches!(head.end_reason, Some(EndReason::Rejected(_))));
+    if !was_refused && !has_gone_back(last.end) {
+        return Ok(Vec::new());
+    }
+    let mut remedies = start(tables, deployment, release(tables, Some(&last.release))?)?;
+    remedies.push(Remedy::Undeploy(deployment.id()));
+    Ok(remedies)
+}
+
+/// What starts `deployment` from the application's release `known`, or else from a newer one.
+fn start<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    known: Option<Release>,
+) -> Result<Vec<Remedy>, TablesError> {
+    // Trying the same thing again is no remedy, so each release is advised only until it has
+    // failed by its own fault. After that a person has to push another one.
+    let newer = newer_release(tables, deployment, known.as_ref())?;
+    let mut failed = None;
+    for source in known.into_iter().chain(newer) {
+        let again = start_from(tables, deployment, &source)?;
+        match last_try(tables, deployment, &source)? {
+            Some(rollout) => match after_try(tables, deployment, &rollout, again)? {
+                Some(remedies) => return Ok(remedies),
+                None => failed = Some(rollout.id),
+            },
+            None if deployment.is_quarantined(&source.id) => {}
+            None => return Ok(vec![again]),
+        }
+    }
+    Ok(match failed {
+        Some(rollout) => vec![Step::PushFix.into(), Look::Why(Subject::Rollout(rollout)).into()],
+        None => vec![Step::PushNewest.into()],
+    })
+}
+
+/// The pipeline's default release, if it is newer than `known` and than all that the fleet has.
+fn newer_release<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    known: Option<&Release>,
+) -> Result<Option<Release>, TablesError> {
+    let owner = Deployment::load(tables, &deployment.id().owner())?;
+    let Some(pipeline) = tables.get::<Pipeline>(&key(owner.pipeline.as_str()))? else {
+        return Ok(None);
+    };
+    let in_fleet = owner.detached.map_or(0, |detachment| detachment.newest_release);
+    let least = in_fleet.max(known.map_or(0, |known| known.id.number));
+    Ok(default_release(tables, &pipeline)?.filter(|release| release.id.number > least))
+}
+
+/// The command that starts `deployment` from the application's release `source`.
+fn start_from<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    source: &Release,
+) -> Result<Remedy, TablesError> {
+    let id = deployment.id();
+    let detachment = deployment.detached.clone().unwrap_or_default();
+    if !id.pipeline.is_accessory() {
+        // Only a quarantined release can be newer, which a rollback was leaving.
+        let allows_older = source.id.number < detachment.newest_release;
+        let consent = Consent { allows_older, ..Consent::default() };
+        return Ok(Remedy::Deploy { deployment: id, release: Some(source.id.clone()), consent });
+    }
+
+    // No push makes an accessory's definition provably newer than a release that was lost.
+    let consent = Consent { allows_older: detachment.has_lost_release, ..Consent::default() };
+    let is_default =
+        Deployment::load(tables, &id.owner())?.as_recorded().stable.as_ref() == Some(&source.id);
+    let release = (!is_default).then(|| source.id.clone());
+    Ok(Remedy::ApplyAccessory { accessory: id, release, force: false, consent })
+}
+
+/// The last rollout that tried to start `deployment` from the build of `source`.
+fn last_try<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    source: &Release,
+) -> Result<Option<Rollout>, TablesError> {
+    let tries = deployment.history.iter().take_while(|past| past.end != RolloutState::Deployed);
+    let is_untried = deployment.detached.as_ref().is_some_and(|one| !one.has_deploy_started);
+    for past in tries {
+        let is_of_backup = is_untried && has_gone_back(past.end);
+        let tried = release(tables, Some(&past.release))?;
+        if !is_of_backup && tried.is_some_and(|tried| tried.build == source.build) {
+            return Rollout::load(tables, past.rollout);
+        }
+    }
+    Ok(None)
+}
+
+/// What to do after `rollout`, of which `again` is the repetition. None if its release is at fault.
+fn after_try<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    rollout: &Rollout,
+    again: Remedy,
+) -> Result<Option<Vec<Remedy>>, TablesError> {
+    if let Some(EndReason::Rejected(rejection)) = &rollout.end_reason {
+        return after_refusal(tables, deployment, rejection, again);
+    }
+    if deployment.is_quarantined(&rollout.release) {
+        return Ok(None);
+    }
+    let Some(reason @ RollbackReason::Verdict { .. }) = &rollout.rollback_reason else {
+        return Ok(Some(vec![again]));
+    };
+
+    for failed in &rollout.failures {
+        let Some(service) = &failed.failure.missing_data else { continue };
+        // A move gives the binding the number of its command.
+        let binding = deployment.placement.binding(service, failed.target);
+        if binding.is_none_or(|binding| binding.number > rollout.revision) {
+            return Ok(Some(vec![again]));
+        }
+        let target = first_of(tables, &[failed.target].into())?.map(|target| target.info.name);
+        return move_data(tables, deployment, service, target).map(Some);
+    }
+
+    let blamed = targets_to_blame(rollout, reason);
+    if blamed.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(match first_of(tables, &blamed)? {
+        Some(target) => vec![Step::RepairTarget(target.info.name).into(), again],
+        None => vec![again],
+    }))
+}
+
+/// Like [`after_try`], for a deploy that was canceled because the rules refused to start it.
+fn after_refusal<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    rejection: &Rejection,
+    again: Remedy,
+) -> Result<Option<Vec<Remedy>>, TablesError> {
+    let Rejection::Accessory(refusal) = rejection else { return Ok(Some(vec![again])) };
+    match &**refusal {
+        AccessoryRejection::NotStarted { accessory, rollout, .. } => {
+            let id = DeploymentId::new(accessory, &deployment.environment);
+            let accessory = Deployment::load(tables, &id)?;
+            match Rollout::load(tables, *rollout)? {
+                Some(failed) if !accessory.is_in_use() => {
+                    after_try(tables, &accessory, &failed, again)
+                }
+                _ => Ok(Some(vec![again])),
+            }
+        }
+        AccessoryRejection::StartsEmpty { accessory, .. }
+            if !Deployment::load(tables, accessory)?.is_in_use() =>
+        {
+            Ok(Some(rejection.remedies()))
+        }
+        _ => Ok(Some(vec![again])),
+    }
+}
+
+fn has_gone_back(end: RolloutState) -> bool {
+    matches!(end, RolloutState::RolledBack | RolloutState::Failed)
+}
+
+fn release<T: ReadTables>(
+    tables: &T,
+    id: Option<&ReleaseId>,
+) -> Result<Option<Release>, TablesError> {
+    id.map_or(Ok(None), |id| tables.get(&release_key(id)))
+}

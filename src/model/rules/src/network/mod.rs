@@ -1,0 +1,15 @@
+//! How requests and calls find an instance.
+//!
+//! - `gateway`: whether a gateway is connected or lost
+//! - `routing`: the routes that follow from the state
+//! - `domain`: domains and maintenance pages
+//! - `certificate`: the certificates of host names
+//! - `service_names`: what the services of a deployment can call by name
+//! - `instance_addresses`: where healthy instances listen
+
+pub mod certificate;
+pub mod domain;
+pub(crate) mod gateway;
+pub mod instance_addresses;
+pub mod routing;
+pub mod service_names;

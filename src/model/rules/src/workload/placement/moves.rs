@@ -1,0 +1,220 @@
+//! Applies a person's move of an instance with data. No other rule takes a binding from a target.
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    event::{DataKey, EventKind},
+    fleet::{Target, connected_of, existing_of, lost_of},
+    placement::{Binding, BoundData, DataMove, MovedData, PlacementRejection, StillRuns},
+    rejection::{InvalidValue, RuleError},
+    rollout::Deployment,
+    tables::{ReadTables, Tables, key},
+};
+use swell_values::{ids::ServiceName, subject::Subject, units::Timestamp};
+
+use super::{Reported, live_services, pool::Pool, update};
+use crate::{context::Context, workload::fence};
+
+pub(super) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    request: &DataMove,
+) -> Result<Subject, RuleError> {
+    let id = &request.deployment;
+    context.environment(&id.environment)?;
+    let mut deployment = context.deployment(&id.environment, &id.pipeline)?;
+    let Some(data) = deployment.placement.data.get(&request.service).cloned() else {
+        let service = request.service.clone();
+        return Err(PlacementRejection::NotBound { deployment: id.clone(), service }.into());
+    };
+    let to = context.target(&request.to)?;
+    let from = source(context, &deployment, request, &data, to.index)?;
+    let former: Option<Target> = context.tables.get(&key(from))?;
+
+    // A lost or removed target cannot be asked to stop. Even a last report of "stopped" proves
+    // nothing, because the target may have started the instance again since.
+    let is_gone = former.is_none() || !lost_of(context.tables, &[from].into())?.is_empty();
+    let leaves_old_copy = is_gone && from != to.index;
+
+    let subject = Subject::Environment(id.environment.clone());
+    for service in sharing(&deployment, &data, from) {
+        match &former {
+            Some(former) if leaves_old_copy => {
+                fence::note_old_copy(context, &mut deployment, &service, former)?;
+            }
+            Some(former) => check_stopped(context.tables, &deployment, &service, former, to.index)?,
+            None => {}
+        }
+        check_destination(context.tables, &deployment, &service, from, &to)?;
+        date_old_copy(&mut deployment, &service, from, &to, context.at);
+
+        let data = deployment.placement.data.entry(service.clone()).or_default();
+        let binding = new_binding(data, from, request.data, context.index);
+        data.rebind(from, to.index, binding);
+        if let Some(detachment) = &mut deployment.detached {
+            detachment.confirmed_data.insert(service.clone());
+        }
+        context
+            .event(subject.clone(), EventKind::EnvironmentDataMoved)
+            .moved(former.as_ref().map_or("", |former| former.info.name.as_str()), &to.info.name)
+            .data(DataKey::Pipeline, &id.pipeline)
+            .data(DataKey::Service, &service)
+            .data(DataKey::Data, request.data.name())
+            .why_given(request.why.as_ref());
+    }
+    if leaves_old_copy {
+        for mut user in fence::around_old_copy(context, &mut deployment, from)? {
+            context.put_deployment(&mut user)?;
+        }
+    }
+    update::deployment(context, &mut deployment)?;
+    Ok(subject)
+}
+
+/// Notes when the copy on `from` became the old one. A copy on `to` is the current one again.
+fn date_old_copy(
+    deployment: &mut Deployment,
+    service: &ServiceName,
+    from: u32,
+    to: &Target,
+    now: Timestamp,
+) {
+    deployment.old_copies.retain(|copy| copy.service != *service || copy.name != to.info.name);
+    for copy in &mut deployment.old_copies {
+        if copy.service == *service && copy.target == from {
+            copy.moved_at = Some(now);
+        }
+    }
+}
+
+/// The target whose instance the request means.
+fn source<T: Tables>(
+    context: &Context<'_, T>,
+    deployment: &Deployment,
+    request: &DataMove,
+    data: &BoundData,
+    to: u32,
+) -> Result<u32, RuleError> {
+    let owners = data.owners();
+    if let Some(name) = &request.from {
+        let from = context.target(name)?.index;
+        if !owners.contains(from) {
+            return Err(InvalidValue::SourceWithoutData {
+                service: request.service.clone(),
+                target: name.clone(),
+            }
+            .into());
+        }
+        return Ok(from);
+    }
+    if owners.contains(to) {
+        return Ok(to);
+    }
+
+    // A removed target has no name that a person could give, so it comes first.
+    let removed = &owners - existing_of(context.tables, &owners)?;
+    let oldest_removed = data.order.iter().copied().find(|target| removed.contains(*target));
+    let reported = Reported::of(context.tables, &deployment.id(), &owners)?;
+    let stopped = &owners - reported.service(&request.service).targets;
+    let only = |targets: &RoaringBitmap| if targets.len() == 1 { targets.min() } else { None };
+
+    let found = oldest_removed.or(removed.min()).or(only(&owners)).or(only(&stopped));
+    found.ok_or_else(|| InvalidValue::SourceAmbiguous(request.service.clone()).into())
+}
+
+/// The services that use one of the directories of `data` on `target`. They move together.
+fn sharing(deployment: &Deployment, data: &BoundData, target: u32) -> Vec<ServiceName> {
+    let shares = |other: &BoundData| {
+        other.on(target).is_some()
+            && (other == data || !other.directories.is_disjoint(&data.directories))
+    };
+    let all = deployment.placement.data.iter();
+    all.filter(|(_, other)| shares(other)).map(|(service, _)| service.clone()).collect()
+}
+
+/// Rejects the move while the old instance may still change its data.
+fn check_stopped<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+    from: &Target,
+    to: u32,
+) -> Result<(), RuleError> {
+    let reported = Reported::of(tables, &deployment.id(), &[from.index].into())?.service(service);
+    let mut entries = deployment.placement.entries(service);
+    let is_placed = entries.any(|entry| entry.running().on(from.index) > 0);
+
+    let binding = deployment.placement.binding(service, from.index);
+    let was_move_in_vain = binding.is_some_and(|binding| binding.number > 0)
+        && !reported.targets.is_empty()
+        && reported.with_data.is_empty()
+        && !connected_of(tables, &reported.targets)?.is_empty();
+
+    let may_run = if from.index == to || was_move_in_vain {
+        // The instance is refused its directory, because that was lost or never copied.
+        !reported.serving.is_empty()
+    } else {
+        !reported.targets.is_empty() || is_placed && !deployment.is_detached()
+    };
+    if may_run {
+        let target = from.info.name.clone();
+        let because = if connected_of(tables, &[from.index].into())?.is_empty() {
+            StillRuns::Unreachable
+        } else if is_placed || deployment.is_detached() {
+            StillRuns::Assigned
+        } else {
+            StillRuns::Stopping
+        };
+        let service = service.clone();
+        return Err(PlacementRejection::NotStopped { service, target, because }.into());
+    }
+    Ok(())
+}
+
+/// Rejects a destination that could not run the instance.
+fn check_destination<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+    from: u32,
+    to: &Target,
+) -> Result<(), RuleError> {
+    let target = to.info.name.clone();
+    if from == to.index {
+        return Ok(());
+    }
+    let data = deployment.placement.data.get(service);
+    if data.is_some_and(|data| data.owners().contains(to.index)) {
+        return Err(InvalidValue::DestinationTaken { service: service.clone(), target }.into());
+    }
+
+    let pool = Pool::of(tables, &deployment.environment)?;
+    if !pool.members.contains(to.index) || pool.leaving.contains(to.index) {
+        return Err(InvalidValue::DestinationOutside {
+            environment: deployment.environment.clone(),
+            target,
+        }
+        .into());
+    }
+    let live = live_services(tables, deployment, None)?;
+    if let Some(live) = live.iter().find(|live| live.name == *service)
+        && !deployment.is_detached()
+        && !to.is_selected_by(&live.settings.select)
+    {
+        let select = live.settings.select.clone();
+        return Err(InvalidValue::DestinationNotSelected {
+            service: service.clone(),
+            select,
+            target,
+        }
+        .into());
+    }
+    Ok(())
+}
+
+fn new_binding(data: &BoundData, from: u32, moved: MovedData, number: u64) -> Binding {
+    if moved == MovedData::Empty {
+        return Binding { number, starts_empty: true, ..Binding::default() };
+    }
+    let known = data.on(from).map(|binding| &binding.existing);
+    let existing = known.filter(|known| !known.is_empty()).unwrap_or(&data.directories);
+    Binding { number, existing: existing.clone(), starts_empty: false }
+}
