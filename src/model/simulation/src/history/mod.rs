@@ -392,10 +392,6 @@ impl History {
         self.propose(command)
     }
 
-    pub fn behavior(&self, release: &ReleaseId) -> Behavior {
-        behavior(&self.fixes, release)
-    }
-
     /// Whether the command comes from a deposed leader.
     pub fn is_stale(&self, command: &Command) -> bool {
         command.epoch.is_some_and(|epoch| epoch.0 != self.epoch)
