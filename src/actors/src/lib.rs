@@ -36,7 +36,7 @@
 //!    ├─ Watch             looks into failures that rise after a switch or a flag's change
 //!    ├─ Calendar          advances freeze windows, queues scheduled tasks, assigns runs to targets
 //!    ├─ Attachments       attaches the deployments that a restore found unchanged
-//!    ├─ Instances         restarts, moves, heals and stops instances outside rollouts
+//!    ├─ Instances         restarts, moves and heals instances outside rollouts
 //!    ├─ Certificates      orders and renews the certificates of hosts
 //!    ├─ Conditions        records what has been wrong for a while, and when it is over
 //!    ├─ Notifier × n      delivers notifications to one receiver

@@ -1,4 +1,4 @@
-//! Counts the targets of a deployment that are unavailable, and limits them (invariant 4). Rollouts,
+//! Counts the unavailable targets of a deployment, and limits them (invariant 4). Rollouts,
 //! restarts, stragglers, moves and drains share this count, both when they decide and in `apply`.
 //! The simulation has its own.
 //!
@@ -100,7 +100,11 @@ fn all_at_risk(rollout: &Rollout, members: &RoaringBitmap) -> RoaringBitmap {
 /// all at once. Targets that missed a rollback's deadline count again, because they may still stop.
 /// Otherwise the result is every target that has not been healthy since it was changed, so that a
 /// new failure is not mistaken for an earlier one.
-pub fn left_behind(open: &Rollout, next: &Rollout, members: &RoaringBitmap) -> RoaringBitmap {
+pub(crate) fn left_behind(
+    open: &Rollout,
+    next: &Rollout,
+    members: &RoaringBitmap,
+) -> RoaringBitmap {
     let touched = open.touched();
     let settled = match (is_stepwise(next), open.settings.in_place) {
         (true, true) => answering(open, &touched),
@@ -113,7 +117,7 @@ pub fn left_behind(open: &Rollout, next: &Rollout, members: &RoaringBitmap) -> R
 
 /// The `members` at risk that this rollout left out but that can now be changed again. They use up
 /// budget like any other target at risk.
-pub fn returned<T: ReadTables>(
+pub(crate) fn returned<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
     members: &RoaringBitmap,
@@ -161,7 +165,7 @@ pub fn is_stepwise(rollout: &Rollout) -> bool {
 
 /// The maximum number of targets at risk at once. The limit depends on whether the rollout is
 /// moving forward or rolling back.
-pub fn max_unavailable(rollout: &Rollout) -> u32 {
+pub(crate) fn max_unavailable(rollout: &Rollout) -> u32 {
     match rollout.state {
         RolloutState::RollingBack => rollout.settings.rollback_max_unavailable,
         _ => rollout.plan.max_unavailable,
@@ -169,7 +173,7 @@ pub fn max_unavailable(rollout: &Rollout) -> u32 {
 }
 
 /// Groups `targets` by zone. Those without a zone in the plan are one group.
-pub fn zones_of(rollout: &Rollout, targets: &RoaringBitmap) -> Vec<RoaringBitmap> {
+pub(crate) fn zones_of(rollout: &Rollout, targets: &RoaringBitmap) -> Vec<RoaringBitmap> {
     let known = rollout.plan.zones.iter().fold(RoaringBitmap::new(), |all, zone| all | zone);
     let unknown = targets - &known;
     let zones = rollout.plan.zones.iter().map(|zone| zone & targets);
@@ -178,7 +182,7 @@ pub fn zones_of(rollout: &Rollout, targets: &RoaringBitmap) -> Vec<RoaringBitmap
 
 /// The limit, if any, that is exceeded when the targets `at_risk` are all at risk. `stopping` holds
 /// the targets of the batch that were serving and not at risk before the batch.
-pub fn violation(
+pub(crate) fn violation(
     rollout: &Rollout,
     at_risk: &RoaringBitmap,
     stopping: &RoaringBitmap,

@@ -167,7 +167,7 @@ fn serves_on<T: ReadTables>(
     {
         staying &= placed;
     }
-    staying -= availability::unavailable(tables, deployment, &staying)?;
     let reported = Reported::of(tables, &deployment.id(), &connected_of(tables, &staying)?)?;
-    Ok(!reported.service(service).serving.is_empty())
+    let serving = reported.service(service).serving.targets();
+    Ok(!serving.is_empty() && availability::unavailable(tables, deployment, &serving)? != serving)
 }
