@@ -1,5 +1,5 @@
 // Finds the action of the dashboard that carries out a remedy.
-import type { RemedyButton, Rollout, Task } from "../api/types";
+import type { Remedy, RemedyButton, Rollout, Task } from "../api/types";
 import type { Action } from "./action.svelte";
 import { clearQuarantine, cordon, uncordon, unfreeze } from "./administration";
 import { drain, move } from "./instances";
@@ -35,4 +35,14 @@ export function actionOf(button: RemedyButton, rollout?: Rollout, task?: Task): 
   if (button.action in onRollout) return rollout && onRollout[button.action](rollout);
   if (button.action in onTask) return task && onTask[button.action](task);
   return plain[button.action]?.(button);
+}
+
+/** What a hint says besides the sentences of its remedies, such as a cause. */
+export function besides(hint: string, remedies: Remedy[]): string {
+  const rest = remedies.reduce((text, remedy) => text.replace(remedy.text, ""), hint);
+  return rest
+    .split(";")
+    .map((part) => part.trim())
+    .filter((part) => part !== "" && part !== "or")
+    .join("; ");
 }

@@ -13,7 +13,7 @@
     tone?: Tone;
     text: string;
     hint?: string | null;
-    /** The hint as data. If there are any, they take its place. */
+    /** The hint as data. */
     remedies?: Remedy[];
     alert?: boolean;
     children?: Snippet;
@@ -25,7 +25,9 @@
   <span class="row toned"><Icon icon={tone === "bad" ? OctagonAlert : tone === "warn" ? TriangleAlert : Info} /></span>
   <div class="text">
     <p class={{ strong: hint }}><Sentence {text} begins /></p>
-    {#if remedies.length > 0}<Remedies {remedies} />{:else if hint}<p class="muted"><Sentence text={asSentence(hint)} /></p>{/if}
+    {#if remedies.length > 0}<Remedies {remedies} {hint} />{:else if hint}<p class="muted">
+        <Sentence text={asSentence(hint)} />
+      </p>{/if}
   </div>
   {@render children?.()}
 </div>

@@ -123,11 +123,19 @@
   <Loaded query={all}>
     {#if deployment}
       {const { health, split, rollout, next } = $derived(deployment)}
-      {#if health.state !== "healthy"}<Notice tone={lookOf(health.state).tone} text={health.summary} hint={health.hint} />{/if}
+      {#if health.state !== "healthy"}<Notice
+          tone={lookOf(health.state).tone}
+          text={health.summary}
+          hint={health.hint}
+          remedies={health.remedies}
+        />{/if}
       <WatchNotice of={deployment} />
       {#if deployment.flag_warning}<Notice text={deployment.flag_warning.summary} hint={deployment.flag_warning.hint} />{/if}
       {#if deployment.detached}
-        <Notice text="Detached since a restore: {deployment.detached.summary}" hint={health.state === "healthy" || !health.hint ? deployment.detached.hint : null} />
+        <Notice
+          text="Detached since a restore: {deployment.detached.summary}"
+          hint={health.state === "healthy" || !health.hint ? deployment.detached.hint : null}
+        />
       {/if}
       {#if deployment.maintenance}
         {const { by, at, message } = $derived(deployment.maintenance)}

@@ -1,9 +1,8 @@
-<!-- One condition, with its remedy, a link to its page, and the action that usually answers it. -->
+<!-- One condition, with its remedies and a link to its page. -->
 <script lang="ts">
   import { ChevronRight } from "lucide";
-  import ActionButton from "../../actions/ActionButton.svelte";
+  import Remedies from "../../actions/Remedies.svelte";
   import RolloutActions from "../../actions/RolloutActions.svelte";
-  import { rollBack } from "../../actions/rollouts";
   import type { Condition, Overview } from "../../api/types";
   import Icon from "../../components/Icon.svelte";
   import Sentence from "../../components/Sentence.svelte";
@@ -15,11 +14,7 @@
 
   const [noun, name] = $derived(item.subject.split("/"));
   const rollout = $derived(overview.rollouts.find(({ id }) => noun === "rollout" && id === name));
-  const deployment = $derived(
-    overview.pipelines
-      .find(({ name }) => name === item.pipeline)
-      ?.deployments.find(({ environment }) => environment === item.environment),
-  );
+  const isDecision = $derived(item.kind === "needs-decision");
 
   const href = $derived.by(() => {
     if (noun === "rollout") return to.rollout(name);
@@ -36,13 +31,12 @@
   <div class="text">
     <a class="clamp" {href}><strong><Sentence text={item.summary} begins /></strong></a>
     {#if item.detail}<p class="clamp muted small"><Sentence text={item.detail} begins /></p>{/if}
-    {#if item.failure}<p class="remedy small"><Sentence text={item.remedy} begins /></p>{/if}
+    {#if item.remedies?.length && !isDecision}<div class="remedy small">
+        <Remedies remedies={item.remedies} hint={item.remedy} />
+      </div>{:else if item.failure}<p class="remedy small"><Sentence text={item.remedy} begins /></p>{/if}
   </div>
   <div class="row">
-    {#if item.kind === "needs-decision" && rollout}<RolloutActions {rollout} small />{/if}
-    {#if item.failure && deployment?.former && deployment.health.blames_release}
-      <ActionButton action={rollBack(deployment.pipeline, deployment.environment)} small />
-    {/if}
+    {#if isDecision && rollout}<RolloutActions {rollout} small />{/if}
     {#if item.since}<span class="muted small"><Time at={item.since} /></span>{/if}
     <span class="row muted"><Icon icon={ChevronRight} size={14} /></span>
   </div>

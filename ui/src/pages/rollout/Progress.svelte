@@ -1,5 +1,7 @@
 <!-- The top of the rollout's page: its state in a sentence, its waves, its traffic and its gate. -->
 <script lang="ts">
+  import Remedies from "../../actions/Remedies.svelte";
+  import { besides } from "../../actions/remedies";
   import type { Rollout } from "../../api/types";
   import Sentence from "../../components/Sentence.svelte";
   import { lookOf, stateOf } from "../../components/states";
@@ -13,6 +15,11 @@
   let { rollout, summary, hint }: { rollout: Rollout; summary: string; hint?: string | null } = $props();
 
   const reason = $derived(reasonOf(rollout, summary));
+  // The head of the page already has the buttons for this rollout.
+  const remedies = $derived(
+    (rollout.remedies ?? []).map((one) => (one.button?.id === rollout.id ? { ...one, button: null } : one)),
+  );
+  const details = $derived(besides(hint ?? "", remedies));
   const atGate = $derived(
     !rollout.ended && !rollout.paused && rollout.gate && rollout.state !== "rolling-back" && rollout.state !== "blocked",
   );
@@ -23,9 +30,10 @@
     <p class="state">{headlineOf(rollout)}</p>
     {#if reason && !atGate}<p><Sentence text={reason} begins /></p>{/if}
     {#if rollout.next_step && !rollout.paused}<p class="muted"><Sentence text={rollout.next_step} begins /></p>{/if}
-    {#if hint}
+    {#if remedies.length > 0}<Remedies {remedies} />{/if}
+    {#if details}
       <p class="muted">
-        <Sentence text={asSentence(hint)} />
+        <Sentence text={asSentence(details)} />
         <a class="link" href={to.deployment(rollout.pipeline, rollout.environment)}>Open the instances and their logs</a>
       </p>
     {/if}
