@@ -54,6 +54,7 @@ fn fields() -> Value {
         "decision": "succeeded",
         "deployment": "shop/production",
         "environment": "production",
+        "flag": "new-cart",
         "force": true,
         "from": "staging",
         "git_ref": "refs/heads/main",
