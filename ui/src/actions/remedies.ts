@@ -4,13 +4,12 @@ import type { Action } from "./action.svelte";
 import { clearQuarantine, cordon, uncordon, unfreeze } from "./administration";
 import { drain, move } from "./instances";
 import { approve, liftHold, overrideFreeze } from "./protection";
-import { abort, deploy, promote, restart, resume, rollBack } from "./rollouts";
+import { abort, deploy, promote, resume, rollBack } from "./rollouts";
 import { cancel, resolve } from "./tasks";
 
 const plain: Record<string, (button: RemedyButton) => Action> = {
   deploy: ({ pipeline, environment, release }) => deploy(pipeline!, environment!, release ?? undefined),
   "roll-back": ({ pipeline, environment, release }) => rollBack(pipeline!, environment!, release ?? undefined),
-  restart: ({ pipeline, environment }) => restart(pipeline!, environment!),
   move: ({ pipeline, environment, id }) => move(pipeline!, environment!, id!),
   "lift-hold": ({ pipeline, environment }) => liftHold(pipeline!, environment!),
   "clear-quarantine": ({ environment, release }) => clearQuarantine(environment!, release!),

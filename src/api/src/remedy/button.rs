@@ -36,9 +36,6 @@ impl RemedyButton {
             Remedy::RollBack { deployment, to } => {
                 Self::on_deployment("roll-back", deployment).with_release(to.as_ref())
             }
-            Remedy::Restart { deployment, target: None } => {
-                Self::on_deployment("restart", deployment)
-            }
             Remedy::MoveData { deployment, service, .. } => {
                 Self { id: Some(service.to_string()), ..Self::on_deployment("move", deployment) }
             }

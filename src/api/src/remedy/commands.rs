@@ -41,10 +41,6 @@ pub(super) fn words(remedy: &Remedy) -> Words {
         Remedy::Undeploy(DeploymentId { pipeline, environment }) => {
             run(&format!("stop {pipeline}"), format!("undeploy {pipeline} --env {environment}"))
         }
-        Remedy::Restart { deployment, target } => {
-            let target = option("--target", target.as_ref());
-            run("restart the instances", format!("restart {}{target}", at(deployment)))
-        }
         Remedy::Scale { deployment, service, instances } => {
             run("scale the service", format!("scale {} {service}={instances}", at(deployment)))
         }

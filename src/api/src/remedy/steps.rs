@@ -124,7 +124,6 @@ pub(super) fn outside(step: &Step) -> Words {
              stopped them"
         )),
         Step::StopGateway => say("stop the gateway, or revoke its token"),
-        Step::FreeDisk(target) => say(format!("free disk space on {target}")),
         Step::WidenPorts(target) => {
             say(format!("give the agent of {target} a wider range with --ports"))
         }

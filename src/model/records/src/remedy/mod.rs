@@ -55,10 +55,6 @@ pub enum Remedy {
         consent: Consent,
     },
     Undeploy(DeploymentId),
-    Restart {
-        deployment: DeploymentId,
-        target: Option<TargetName>,
-    },
     Scale {
         deployment: DeploymentId,
         service: ServiceName,

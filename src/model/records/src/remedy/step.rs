@@ -53,7 +53,6 @@ pub enum Step {
     FindSharedCause,
     StopAgent(TargetName),
     StopGateway,
-    FreeDisk(TargetName),
     WidenPorts(TargetName),
     /// Gives the joining agent another address or port range.
     ChangeAddress,

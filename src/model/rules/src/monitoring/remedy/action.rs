@@ -76,9 +76,6 @@ fn as_given(remedy: Remedy) -> Option<Action> {
         Remedy::Undeploy(DeploymentId { pipeline, environment }) => {
             EnvironmentAction::Undeploy { name: environment, pipeline, why: None }.into()
         }
-        Remedy::Restart { deployment: DeploymentId { pipeline, environment }, target } => {
-            EnvironmentAction::Restart { name: environment, pipeline, target, why: None }.into()
-        }
         Remedy::Scale { deployment, service, instances } => PlacementAction::Scale {
             deployment,
             instances: [(service, instances)].into(),
