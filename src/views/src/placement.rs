@@ -1,7 +1,7 @@
 //! Builds the view of what a deployment ran at a given time.
 
 use swell_api::fleet::placement::{ChangingView, PlacementView};
-use swell_rules::rollout::placement::{Placement, PlacementPhase};
+use swell_rules::rollout::past_release::{Placement, PlacementPhase};
 use swell_values::ids::{EnvironmentName, PipelineName};
 
 /// Builds the view of a placement, with its summary.

@@ -1,6 +1,6 @@
 //! Finds circumstances that explain the end of a rollout.
 
-use swell_api::{fleet::health::HealthView, reason};
+use swell_api::{fleet::health::HealthView, reason, remedy};
 use swell_records::{
     fleet::connected,
     remedy::Remedy,
@@ -34,17 +34,7 @@ pub fn circumstance_hint<T: ReadTables>(
 ) -> Result<Option<String>, TablesError> {
     let release = &rollout.release;
     let environment = &rollout.environment;
-    let deploy = if release.pipeline.is_accessory() {
-        format!(
-            "`{}`",
-            swell_api::remedy::command(&Remedy::start(
-                &rollout.deployment_id(),
-                Consent::default()
-            ))
-        )
-    } else {
-        format!("`swell deploy {} -e {environment} --release {}`", release.pipeline, release.number)
-    };
+    let deploy = format!("`{}`", remedy::command(&deploy_again(rollout)));
     let Some(deployment) =
         tables.get::<Deployment>(&deployment_key(environment, &rollout.pipeline))?
     else {
@@ -77,4 +67,15 @@ pub fn circumstance_hint<T: ReadTables>(
     Ok(Some(format!(
         "{release} is not quarantined, because {targets} {mishap}; try again with {deploy}"
     )))
+}
+
+/// The command that repeats `rollout`. An accessory takes its definition from its application.
+fn deploy_again(rollout: &Rollout) -> Remedy {
+    let deployment = rollout.deployment_id();
+    let consent = Consent::default();
+    if rollout.release.pipeline.is_accessory() {
+        Remedy::start(&deployment, consent)
+    } else {
+        Remedy::Deploy { deployment, release: Some(rollout.release.clone()), consent }
+    }
 }

@@ -277,7 +277,7 @@ fn due_events(
     };
 
     // Each event has the hash of the one before it. After a gap, the chain cannot continue from the
-    // archive's head, so it begins anew at the oldest event that we have. The command records the
+    // archive's head, so it restarts at the oldest event that we have. The command records the
     // loss, so that the break is not taken for tampering.
     let lost_up_to = (start != wanted.after).then_some(start);
     if lost_up_to.is_some() {

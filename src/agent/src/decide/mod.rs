@@ -159,7 +159,7 @@ fn replace(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opti
     // place interrupts the service, so it comes as late as possible. A release that cannot be
     // fetched, is refused, or fails beside the old one then costs no downtime.
     //
-    // The code asks for the stages from the last to the first, because it is called anew after each
+    // The code asks for the stages from the last to the first, because it runs again after each
     // step, and must find the furthest one that is possible.
     let is_desired = |instance: &Instance| instance.is_of(release);
     let mut ready = |service: &ServiceName| {

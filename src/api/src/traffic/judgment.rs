@@ -8,6 +8,7 @@ use swell_pipeline_file::{Compare, Judge, Thousandths};
 use swell_records::{
     event::{DataKey, Event, EventKind},
     gate::Gate,
+    remedy::Remedy,
     rollout::{
         BlownFuse, Evidence, QueryError, QueryResult, Rollout, RolloutHead, Settings,
         TrafficEvidence, Unsplit, Verdict, VerdictRecord, state::BakeFit,
@@ -17,6 +18,8 @@ use swell_values::{
     ids::ReleaseId,
     units::{BasisPoints, Millis},
 };
+
+use crate::remedy;
 
 /// The evidence of a bake during maintenance.
 pub(crate) const MAINTENANCE: &str = "not judged, because users got the maintenance page";
@@ -360,8 +363,8 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
         ),
         Evidence::Process(found) => crate::processes::hint(found, rollout),
         Evidence::Maintenance => format!(
-            "run `swell maintenance off {} -e {}` before you resume; `swell deploy --now` needs no users",
-            rollout.pipeline, rollout.environment
+            "run `{}` before you resume; `swell deploy --now` needs no users",
+            remedy::command(&Remedy::EndMaintenance(rollout.deployment_id()))
         ),
         Evidence::TimedOutUnderLoad { .. } => {
             "abort if the old release copes with the same traffic; otherwise resume once the overload is over".to_owned()
@@ -383,8 +386,8 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
         Evidence::Query { .. } => "look at the query's graph in Prometheus; correct the release, or else the gate".to_owned(),
         Evidence::Task { run, .. } => format!("read its whole output with `swell task logs {}`", (*run)?),
         Evidence::NoneReached { .. } => format!(
-            "bring the targets back, and run `swell rollback {} --env {}` again",
-            rollout.pipeline, rollout.environment
+            "bring the targets back, and run `{}` again",
+            remedy::command(&Remedy::RollBack { deployment: rollout.deployment_id(), to: None })
         ),
         Evidence::Converged { .. }
         | Evidence::Baked { .. }

@@ -3,17 +3,22 @@
 use serde::{Deserialize, Serialize};
 use swell_records::{
     event::{DataKey, Event, EventKind},
+    remedy::Remedy,
     rollout::{
         Deployment, Settings, SplitPhase,
         state::BakeFit,
         watch::{Obstacle, RecheckStage, Watch, WatchOutcome},
     },
 };
-use swell_values::{ids::DeploymentId, subject::Subject, units::Millis};
+use swell_values::{
+    ids::{DeploymentId, FlagName, RolloutId},
+    subject::Subject,
+    units::Millis,
+};
 use utoipa::ToSchema;
 
 use super::judgment::failed_of;
-use crate::open::Open;
+use crate::{open::Open, remedy};
 
 /// State of the watch over a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -65,7 +70,7 @@ impl WatchView {
             rechecks: watch.rechecks,
         };
         let id = deployment.id();
-        let rollback = format!("`swell rollback {} -e {}`", id.pipeline, id.environment);
+        let rollback = format!("`{}`", rollback_command(&id));
         let logs = format!("`swell logs {} --env {}`", id.pipeline, id.environment);
 
         let split = deployment.split.as_ref().filter(|split| split.rollout == *rollout)?;
@@ -88,7 +93,7 @@ impl WatchView {
             (Some(RecheckStage::Held(cause)), _) => {
                 let summary =
                     format!("half of the users stay on {old}: {}", cause_of(cause.name()));
-                view(WatchState::Held, summary, Some(held_hint(&id, &rollout.to_string())))
+                view(WatchState::Held, summary, Some(held_hint(&id, *rollout)))
             }
             _ if super::percent(split.weight()) < 100.0 => return None,
             (None, Some(WatchOutcome::Returned(cause))) => {
@@ -140,7 +145,7 @@ impl FlagWarningView {
         let suspects = deployment.flag_watch.as_ref()?.suspects();
         let flags = Vec::from_iter(suspects.iter().map(ToString::to_string));
         Some(Self {
-            hint: undo_hint(&deployment.id(), flags.first()?),
+            hint: undo_hint(&deployment.id(), suspects.first()?),
             summary: format!("failures rose after flag {} changed", flags.join(" and flag ")),
             flags,
         })
@@ -148,16 +153,23 @@ impl FlagWarningView {
 }
 
 /// How to undo the last change of `flag`.
-pub fn undo_hint(DeploymentId { pipeline, environment }: &DeploymentId, flag: &str) -> String {
-    format!("to undo the change, run `swell flag undo {pipeline} {flag} -e {environment}`")
+pub fn undo_hint(deployment: &DeploymentId, flag: &FlagName) -> String {
+    let undo = Remedy::UndoFlag { deployment: deployment.clone(), flag: flag.clone() };
+    format!("to undo the change, run `{}`", remedy::command(&undo))
 }
 
 /// The two ways to end a recheck that stays at half.
-pub fn held_hint(DeploymentId { pipeline, environment }: &DeploymentId, rollout: &str) -> String {
+pub fn held_hint(deployment: &DeploymentId, rollout: RolloutId) -> String {
+    let rollback = rollback_command(deployment);
+    let promote = remedy::command(&Remedy::Promote { rollout, force: false });
     format!(
-        "go back with `swell rollback {pipeline} -e {environment}`, or give the new release all \
-         users with `swell promote {rollout}`, after adding capacity if traffic has grown"
+        "go back with `{rollback}`, or give the new release all users with `{promote}`, after \
+         adding capacity if traffic has grown"
     )
+}
+
+fn rollback_command(deployment: &DeploymentId) -> String {
+    remedy::command(&Remedy::RollBack { deployment: deployment.clone(), to: None })
 }
 
 /// Words the stable name of a cause or an obstacle.
@@ -208,14 +220,15 @@ pub fn event_sentence(event: &Event) -> Option<String> {
             format!("it does worse than the old release did before, and failed {failed}")
         }
         (EventKind::RolloutRecheckHeld, Subject::Rollout(id)) => {
-            format!("{cause}; {}", held_hint(&deployment, &id.to_string()))
+            format!("{cause}; {}", held_hint(&deployment, *id))
         }
         (EventKind::RolloutRecheckEnded | EventKind::RolloutRecheckSkipped, _) => cause.to_owned(),
         (EventKind::RolloutPaused, _) if cause == "rolled-back-elsewhere" => {
             "the release was rolled back in another environment".to_owned()
         }
         (EventKind::FlagSuspected, _) => {
-            format!("{failed} failed in a minute; {}", undo_hint(&deployment, data(DataKey::Flag)))
+            let flag: FlagName = data(DataKey::Flag).parse().ok()?;
+            format!("{failed} failed in a minute; {}", undo_hint(&deployment, &flag))
         }
         (EventKind::RolloutBakeChanged, _) => {
             let why = match cause {

@@ -20,7 +20,7 @@ use swell_records::{
 };
 use swell_rules::{
     authorization::access::{Permission, Resource, Rights},
-    rollout::placement::placement_at,
+    rollout::past_release::placement_at,
 };
 use swell_values::{
     ids::{EnvironmentName, PipelineName, RolloutId},

@@ -608,7 +608,7 @@ async fn slow_gateway_keeps_departures_waiting_until_it_confirms() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn agent_whose_target_is_removed_joins_anew_once_it_is_admitted() {
+async fn agent_whose_target_is_removed_joins_again_once_it_is_admitted() {
     let server = Server::start().await;
     let mut agent = server.admit(hello("a", 1)).await;
     server.recorded([0]).await;

@@ -1,6 +1,6 @@
 //! What a person can do about a refusal, a blocked rollout or a condition. A remedy is a value with
 //! all the arguments that are known. It has no words: the crate `api` turns it into a sentence and
-//! a command line, and the crate `rules` into the command that it stands for.
+//! a command line, and the crate `rules` into the command that carries it out.
 //!
 //! A list of remedies holds alternatives, the best one first. A remedy for a refusal either takes
 //! the place of the refused command, or removes what stood in its way.

@@ -1,4 +1,16 @@
 //! The fleet: targets, environments and the reports of agents.
+//!
+//! - `apply`: targets that leave or are cordoned, the presence of agents, and their reports
+//! - `join_apply`: the join of a target
+//! - `removed`: keeping a removed target out until a person admits it
+//! - `returning`: when the reports of a reconnected agent can be trusted
+//! - `drains`: drains and changes of labels, which take instances off a target
+//! - `target_steps`: what the commands on targets share
+//! - `instance_events`: events about instances that failed, were restarted or recovered
+//! - `environment_apply`: creating, editing and freezing environments, and clearing quarantines
+//! - `environment_changes`: changing members, undeploying, and renaming or removing environments
+//! - `runner_apply`: the commands on runners
+//! - `map`: the whole fleet, with one byte for each target
 
 pub(crate) mod apply;
 mod drains;

@@ -89,7 +89,7 @@ impl Activity {
     }
 }
 
-/// An activity that is under way, and holds later ones back.
+/// An activity that is in progress, and holds later ones back.
 pub(crate) struct Hold {
     pub by: Activity,
     /// Later activities wait if they have at least this impact.
@@ -134,7 +134,7 @@ pub(crate) fn check(deployment: &Deployment, activity: Activity) -> Result<(), R
     }
 }
 
-/// The activities that are under way and hold others back, in any order.
+/// The activities that are in progress and hold others back, in any order.
 fn holds(deployment: &Deployment, next: Activity) -> Vec<Hold> {
     let environment = || Subject::Environment(deployment.environment.clone());
     let held = |id| {

@@ -80,7 +80,7 @@ pub fn decide_entry<T: ReadTables>(
     // An entry only says when to look at a record again. Since it was written, the record may have
     // come into use, or its pipeline's retention may have grown. Rules cannot read the archive, so
     // a record must stay in state for as long as a rule may look it up. That is why everything is
-    // decided anew here, and why it is decided twice: by the archiver before it writes a segment,
+    // decided again here, and why it is decided twice: by the archiver before it writes a segment,
     // and again when its command is applied.
     //
     // Builds and rollouts have no count of their uses, so nothing tells us when the last reference

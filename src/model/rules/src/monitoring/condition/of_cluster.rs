@@ -14,7 +14,7 @@ use swell_records::{
         outdated::{MachineSample, OutdatedMachines},
     },
     health::TargetHealth,
-    remedy::Remedy,
+    remedy::{Remedy, Step},
     repository::Bundle,
     restore::Restore,
     rollout::{Deployment, TargetSample},
@@ -189,7 +189,8 @@ fn of_gateways<T: ReadTables>(tables: &T) -> Result<Vec<Finding>, TablesError> {
 fn of_outdated_machines<T: ReadTables>(tables: &T) -> Result<Option<Finding>, TablesError> {
     let MachineSample { names, count } = OutdatedMachines::load(tables)?.sample(tables)?;
     let finding = Finding::of_cluster(ConditionKind::AwaitsUpgrade, Cause::AwaitsUpgrade(names));
-    Ok((count > 0).then_some(Finding { count, ..finding }))
+    let remedies = vec![Remedy::Step(Step::UpgradeMachines)];
+    Ok((count > 0).then_some(Finding { count, remedies, ..finding }))
 }
 
 fn of_server(id: u64, server: &Server, problem: ServerProblem) -> Finding {

@@ -1,4 +1,4 @@
-//! The command that a remedy stands for. With it, tests can follow advice to its end.
+//! The command that carries out a remedy. With it, tests can follow advice to its end.
 
 use swell_records::{
     accessory::ApplyAccessory,
@@ -20,7 +20,7 @@ use swell_values::ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId};
 
 use crate::artifact::release::default::default_release;
 
-/// Stands for the text that a person gives where a command needs a reason.
+/// A placeholder for the text that a person gives where a command needs a reason.
 const WHY: &str = "as the remedy says";
 
 /// The command that the command line or the button of `remedy` proposes. `refused` is the command

@@ -190,7 +190,7 @@ fn joined(mut first: Vec<Remedy>, rest: Vec<Remedy>) -> Vec<Remedy> {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod operator;
+mod site;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

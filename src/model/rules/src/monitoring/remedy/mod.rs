@@ -3,7 +3,7 @@
 //! - `deployment`: the entry points, and the order in which causes are looked for
 //! - `waits`, `running`, `starting`: open rollouts, deployments with a stable release, and the rest
 //! - `targets`: what those share about targets and data
-//! - `action`: the command that a remedy stands for
+//! - `action`: the command that carries out a remedy
 
 mod action;
 mod deployment;

@@ -113,9 +113,9 @@ impl<T: ReadTables> Pass<'_, T> {
     /// Takes the steps that follow from the deployment's own record.
     fn take_steps(&mut self, deployment: &Deployment) -> Result<(), TablesError> {
         let step = self.budgeted_step(deployment)?;
-        let is_under_way = deployment.open_restart().is_some()
+        let is_in_progress = deployment.open_restart().is_some()
             || !deployment.catching_up.is_empty() && deployment.rollout.is_none();
-        if step.is_some() || is_under_way {
+        if step.is_some() || is_in_progress {
             self.clocks.wake_after(deployment.id(), self.now, STEP_EVERY);
         }
         self.actions.extend(step.map(Action::from));

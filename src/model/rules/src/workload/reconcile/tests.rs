@@ -204,7 +204,7 @@ fn lower_count_keeps_the_instance_that_is_not_about_to_restart() {
 }
 
 #[test]
-fn nothing_is_read_between_surveys_unless_a_step_is_under_way() {
+fn nothing_is_read_between_surveys_unless_a_step_is_in_progress() {
     let mut scene = Scene::new(3, "", &[]);
     let look = |scene: &mut Scene| {
         let tables = CountedReads::new(&scene.world.tables);

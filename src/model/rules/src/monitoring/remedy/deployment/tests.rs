@@ -14,7 +14,7 @@ use swell_values::{
     testing::name,
 };
 
-use super::operator::{Site, shop};
+use super::site::{Site, shop};
 use crate::{
     monitoring::condition::find_in_state,
     rollout::way_back::way_back,

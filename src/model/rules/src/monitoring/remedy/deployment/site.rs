@@ -1,4 +1,5 @@
 //! A site with agents that look at their disks, and an operator who does what the remedies say.
+//! It serves examples of exact sequences of remedies. The simulation asserts invariant 22.
 
 use std::{collections::BTreeSet, time::Duration};
 
