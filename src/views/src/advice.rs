@@ -1,4 +1,4 @@
-//! Words the likely cause of a deployment's failures, in front of the remedies that the rules chose.
+//! Words the likely cause of a deployment's failures, ahead of the remedies that the rules chose.
 
 use swell_api::remedy;
 use swell_records::remedy::Remedy;

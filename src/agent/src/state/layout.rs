@@ -18,7 +18,7 @@ use swell_values::{
     ids::{DeploymentId, EnvironmentName, PipelineName},
 };
 
-/// For each pipeline that ran here when the agent left version 0.1.0, the environment that it ran for.
+/// The environment of each pipeline that ran here when the agent left version 0.1.0.
 pub(crate) type Heirs = BTreeMap<PipelineName, EnvironmentName>;
 
 /// The paths of all deployments on this target.

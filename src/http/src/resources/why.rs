@@ -148,7 +148,7 @@ fn of_rollout(
     })
 }
 
-/// What the evidence of a rollout suggests. It follows the remedies, and must not compete with them.
+/// What the evidence of a rollout suggests. It follows the remedies, and never competes.
 fn details_hint(
     view: &View,
     rollout: &Rollout,

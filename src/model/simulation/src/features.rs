@@ -73,7 +73,9 @@ pub struct Features(Vec<Feature>);
 impl Features {
     pub fn draw(random: &mut Random) -> Self {
         let density = *random.pick(&DENSITIES).unwrap();
-        Self(ALL.into_iter().filter(|_| random.chance(density)).collect())
+        let mut features = ALL.to_vec();
+        features.retain(|_| random.chance(density));
+        Self(features)
     }
 
     pub fn of(features: &[Feature]) -> Self {

@@ -172,7 +172,7 @@ fn run(first: u64, count: u64) -> Seen {
                     let outcome = outcome(&mut history, commands(seed));
                     let mut seen = seen.lock().unwrap();
                     if let Err(why) = outcome {
-                        println!("seed {seed} failed: {why:.300} {:?}", history.features);
+                        println!("seed {seed} failed: {why:.500} {:?}", history.features);
                         seen.failures.insert(seed, why);
                     }
 

@@ -7,6 +7,7 @@ use swell_records::{
     event::Event,
     fleet::{FleetAction, observation::TargetReports},
     rejection::Rejection,
+    restore::Consent,
 };
 use swell_rules::context::Applied;
 
@@ -98,5 +99,6 @@ pub fn shorten(debug: &str) -> String {
         "RolloutId",
         "\"",
     ];
-    noise.into_iter().fold(debug.to_owned(), |text, word| text.replace(word, ""))
+    let debug = debug.replace(&format!(", consent: {:?}", Consent::default()), "");
+    noise.into_iter().fold(debug, |text, word| text.replace(word, ""))
 }

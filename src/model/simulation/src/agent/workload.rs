@@ -248,6 +248,7 @@ impl Workload {
 
     /// Takes one step toward the desired release.
     pub(super) fn work(&mut self, host: &mut Host<'_>) {
+        self.is_unsaid |= self.may_recover != host.recovers;
         self.may_recover = host.recovers;
         self.depart(host);
         self.tend_warm(host);
@@ -595,8 +596,11 @@ impl Workload {
 
     /// The report on the workload's current state.
     pub fn report(&self, deployment: &DeploymentId) -> Report {
+        // A failure that names no service is the machine's.
+        let first = self.desired.as_ref().and_then(|desired| desired.services.keys().next());
+        let is_of_machine = self.may_recover || self.refused.is_some();
         let failure = TargetFailure {
-            service: None,
+            service: if is_of_machine { None } else { first.cloned() },
             missing_data: self.refused.clone(),
             reason: "exit 3".into(),
             hint: String::new(),

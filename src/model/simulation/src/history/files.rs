@@ -79,7 +79,9 @@ impl History {
         origin: Origin,
     ) -> PipelineFile {
         let kinds = if in_place { IN_PLACE..KINDS.len() } else { 0..IN_PLACE };
-        let (start, ports, deploy) = KINDS[kinds.start + self.random.below(kinds.len())];
+        // A fix has the plainest strategy, and no selectors.
+        let choice = if self.is_settling { 0 } else { self.random.below(kinds.len()) };
+        let (start, ports, deploy) = KINDS[kinds.start + choice];
         let mut text = match origin {
             Origin::Script => "build.run = 'make'\npackage.run = 'make install'\n".to_owned(),
             Origin::Dockerfile => "build.dockerfile = 'Dockerfile'\n".to_owned(),

@@ -11,13 +11,17 @@ use swell_records::{
     fleet::{Environment, FleetAction},
     health::HealthState,
     placement::{MovedData, PlacementAction},
-    remedy::{Remedy, Step as Outside},
+    rejection::{Rejection, RuleError},
+    remedy::{Manage, Remedy, Step as Outside},
     restore::Consent,
     rollout::{Deployment, RolloutAction},
     tables::key,
     task::Decision,
 };
-use swell_rules::monitoring::remedy::{action, for_deployment};
+use swell_rules::{
+    monitoring::remedy::{action, for_deployment},
+    rollout::planning::check_plannable,
+};
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, TargetName},
     principal::{Principal, Role},
@@ -121,14 +125,8 @@ impl History {
 
     /// Proposes `action`. If it is refused, the refusal must have a remedy that can be followed.
     fn insist(&mut self, deployment: &DeploymentId, action: Action, refusals: usize) -> Step {
-        let mut command = self.command(action.clone());
-        command.principal = Principal::new(Role::Admin, "root");
-        if self.propose(command)?.is_some() {
-            return Ok(());
-        }
-
+        let Some(rejection) = self.submit(&action)? else { return Ok(()) };
         self.note("remedy refused with another");
-        let rejection = self.trace.last_rejection().unwrap().clone();
         let remedies = rejection.remedies();
         if refusals < REFUSALS_MAX
             && self.follow_first(deployment, &remedies, Some(&action), refusals + 1)?.is_some()
@@ -136,6 +134,23 @@ impl History {
             return Ok(());
         }
         Err(format!("22: a remedy of {deployment} is refused: {rejection}; then {remedies:?}"))
+    }
+
+    /// Sends a command through the API, which refuses a rollout that cannot be planned. Returns the
+    /// refusal, if there is one.
+    fn submit(&mut self, action: &Action) -> Result<Option<Rejection>, String> {
+        if let Action::Rollout(RolloutAction::Create { environment, release, purpose, .. }) =
+            action.plain()
+            && let Err(RuleError::Rejected(rejection)) =
+                check_plannable(&self.world.tables, environment, release, *purpose)
+        {
+            return Ok(Some(rejection));
+        }
+
+        let mut command = self.command(action.clone());
+        command.principal = Principal::new(Role::Admin, "root");
+        self.propose(command)?;
+        Ok(self.trace.last_rejection().cloned())
     }
 
     /// Fills in what `remedy` leaves to the person. `None` if the person lacks what it takes.
@@ -152,6 +167,11 @@ impl History {
                 if to.is_none() {
                     *to = self.spare_member(deployment);
                 }
+            }
+            Remedy::Manage(Manage::UncordonSomeTarget) => {
+                let mut targets = state::targets(&self.world.tables).into_iter();
+                let cordoned = targets.find(|target| target.cordoned.is_some())?;
+                return Some(Remedy::Uncordon(cordoned.info.name.clone()));
             }
             _ => {}
         }
@@ -216,9 +236,11 @@ impl History {
             Outside::AddSelectedTarget { environment, select } => {
                 self.add_member(environment, select.clone())
             }
-            Outside::PushFix | Outside::PushNewest | Outside::PushChange | Outside::DeclareData => {
-                self.push_fix(deployment, refusals)
-            }
+            Outside::PushFix
+            | Outside::PushNewest
+            | Outside::PushChange
+            | Outside::DeclareData
+            | Outside::LimitQuery => self.push_fix(deployment, refusals),
             Outside::AskForApproval(rollout) => self.approve(*rollout).map(|()| true),
             _ => Ok(false),
         }

@@ -61,7 +61,9 @@ impl Checks {
 /// changes a detached one.
 fn has_one_owner(deployment: &Deployment) -> Check {
     let is_restarting = deployment.open_restart().is_some();
-    let is_rechecking = deployment.recheck().is_some();
+    // A rollout that has moved all users is watched while it bakes.
+    let watch = deployment.recheck().and(deployment.open_watch());
+    let is_rechecking = watch.is_some_and(|watch| Some(watch.rollout) != deployment.rollout);
     let is_rolling_out = deployment.rollout.is_some();
     let owners = [is_restarting, is_rechecking, is_rolling_out || deployment.is_detached()];
     if owners.into_iter().filter(|is_active| *is_active).count() > 1 {

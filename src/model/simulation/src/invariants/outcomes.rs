@@ -6,11 +6,13 @@ use swell_records::{
     command::{Action, Command},
     fleet::{FleetAction, observation::InstanceState},
     rollout::{Rollout, RolloutAction, RolloutState},
+    tables::key,
 };
+use swell_rules::workload::assignment::desired;
 use swell_values::ids::TargetName;
 
 use super::{Check, Checks};
-use crate::history::History;
+use crate::{history::History, state};
 
 impl Checks {
     pub(super) fn outcomes(&mut self, history: &History, command: &Command) -> Check {
@@ -42,7 +44,11 @@ impl Checks {
     fn success_is_true(&self, history: &History, command: &Command, rollout: &Rollout) -> Check {
         let id = rollout.id;
         let members = history.members(&rollout.environment);
+        let connected = state::connected_targets(&history.world.tables);
         for target in &members - &rollout.sets.unreached {
+            if connected.contains(target) && is_told_to_stop(history, rollout, target) {
+                continue;
+            }
             let said = self.said(&rollout.deployment_id(), target);
             let mut instances = said.into_iter().flat_map(|said| &said.instances);
             let other = instances
@@ -63,4 +69,11 @@ impl Checks {
         }
         Ok(())
     }
+}
+
+/// Whether `target` should now run no instance of the deployment. It kept the old ones only until
+/// their replacements served elsewhere.
+fn is_told_to_stop(history: &History, rollout: &Rollout, target: u32) -> bool {
+    let state = desired(&history.world.tables, &history.world.get(key(target)), 0).unwrap();
+    state.deployments.get(&rollout.deployment_id()).is_none_or(|it| it.services.is_empty())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use roaring::RoaringBitmap;
 use swell_records::{
     cluster::Cluster,
-    fleet::{TargetByName, existing_of, lost, members},
+    fleet::{TargetByName, connected_of, existing_of, lost, members},
     release::{Release, release_key},
     restore::{Detachment, Restore},
     rollout::{Deployment, SAMPLE_NAMES_MAX, TargetSample},
@@ -57,7 +57,10 @@ pub(super) fn differences<T: ReadTables>(
 
     let keepers = existing_of(tables, &deployment.keepers)?;
     let outside = &keepers - &members;
+    // A connected target has reported all that it runs. If that is nothing, as on a machine that
+    // was replaced since its inventory, nobody has to wait for it.
     let unreported = running.values().fold(keepers, |left, reported| left - reported);
+    let unreported = &unreported - connected_of(tables, &unreported)?;
     let (unsurveyed, strangers) = unsurveyed(tables, detachment, &members)?;
     let silent = unsurveyed | unreported;
 

@@ -55,7 +55,7 @@ pub(super) fn for_targets<T: ReadTables>(
     Ok(if health.lacks_gateway { vec![Step::StartGateway.into()] } else { Vec::new() })
 }
 
-fn for_shortfall<T: ReadTables>(
+pub(super) fn for_shortfall<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     service: &ServiceName,

@@ -3,6 +3,7 @@
 
 use swell_records::{
     accessory::AccessoryRejection,
+    fleet::{cordoned_of, members},
     pipeline::Pipeline,
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
@@ -16,12 +17,16 @@ use swell_values::{
     subject::Subject,
 };
 
-use super::targets::{away, first_of, move_data};
+use super::{
+    running::for_shortfall,
+    targets::{away, first_of, move_data},
+};
 use crate::{
     artifact::release::default::default_release,
     control_plane::detachment::{Comparison, Difference, data::check_data_located},
     rollout::blame::targets_to_blame,
     workload::accessory::{awaits_owner, defining_release},
+    workload::placement::place,
 };
 
 /// What ends the detachment of `deployment`, once its accessories serve.
@@ -241,7 +246,7 @@ fn after_try<T: ReadTables>(
     again: Remedy,
 ) -> Result<Option<Vec<Remedy>>, TablesError> {
     if let Some(EndReason::Rejected(rejection)) = &rollout.end_reason {
-        return after_refusal(tables, deployment, rejection, again);
+        return after_refusal(tables, deployment, &rollout.release, rejection, again);
     }
     if deployment.is_quarantined(&rollout.release) {
         return Ok(None);
@@ -275,10 +280,14 @@ fn after_try<T: ReadTables>(
 fn after_refusal<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
+    release: &ReleaseId,
     rejection: &Rejection,
     again: Remedy,
 ) -> Result<Option<Vec<Remedy>>, TablesError> {
-    let Rejection::Accessory(refusal) = rejection else { return Ok(Some(vec![again])) };
+    let Rejection::Accessory(refusal) = rejection else {
+        let obstacles = for_unplaced(tables, deployment, release)?;
+        return Ok(Some(if obstacles.is_empty() { vec![again] } else { obstacles }));
+    };
     match &**refusal {
         AccessoryRejection::NotStarted { accessory, rollout, .. } => {
             let id = DeploymentId::new(accessory, &deployment.environment);
@@ -297,6 +306,39 @@ fn after_refusal<T: ReadTables>(
         }
         _ => Ok(Some(vec![again])),
     }
+}
+
+/// What gives the services of `release` a target that a rollout may change. Empty if they have one.
+/// Until then, each further try would be canceled like the last.
+fn for_unplaced<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    release: &ReleaseId,
+) -> Result<Vec<Remedy>, TablesError> {
+    let placement = place(tables, deployment, Some(release))?;
+    let placed = Deployment { placement, ..deployment.clone() };
+    for entry in &placed.placement.services {
+        let targets = entry.placed.targets();
+        if let Some(shortfall) = &entry.shortfall
+            && targets.is_empty()
+        {
+            return for_shortfall(tables, &placed, &entry.service, shortfall);
+        }
+        if cordoned_of(tables, &targets)? == targets
+            && let Some(target) = first_of(tables, &targets)?
+        {
+            return Ok(vec![Remedy::Uncordon(target.info.name)]);
+        }
+    }
+
+    let members = members(tables, &deployment.environment)?;
+    if cordoned_of(tables, &members)? != members {
+        return Ok(Vec::new());
+    }
+    Ok(vec![match first_of(tables, &members)? {
+        Some(target) => Remedy::Uncordon(target.info.name),
+        None => Step::AddTarget(deployment.environment.clone()).into(),
+    }])
 }
 
 fn has_gone_back(end: RolloutState) -> bool {

@@ -3,7 +3,7 @@
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    fleet::{ObservedSets, cordoned_of, lost_of, members},
+    fleet::{ObservedSets, connected_of, cordoned_of, members},
     rejection::RuleError,
     rollout::{Deployment, EndReason, Evidence, Rollout},
     tables::Tables,
@@ -31,7 +31,8 @@ pub(super) fn of_deployed<T: Tables>(
     // only if it still serves, and will not follow now.
     let release = context.release(&rollout.release)?;
     let carriers = carriers(&deployment.placement, &release, &unconfirmed, |_| true);
-    let staying = lost_of(tables, &unconfirmed)? | cordoned_of(tables, &unconfirmed)?;
+    let staying =
+        (&unconfirmed - connected_of(tables, &unconfirmed)?) | cordoned_of(tables, &unconfirmed)?;
     let serving = ObservedSets::of(tables, &deployment.id(), &staying)?.serving;
     Ok(unconfirmed & (carriers | &rollout.sets.changed | (staying & serving)))
 }

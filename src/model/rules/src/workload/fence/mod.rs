@@ -170,7 +170,7 @@ fn silent_since<T: ReadTables>(
     Ok(Timestamp(lost_at.0.saturating_sub(TARGET_GRACE.0 + SILENCE_MAX.0)))
 }
 
-/// The reports of a batch that may lift a fence: each with its target, and the step that it answers.
+/// The reports of a batch that may lift a fence, each with its target and the step it answers.
 #[derive(Default)]
 pub(crate) struct Answers(BTreeMap<DeploymentId, Vec<(u32, AssignedBy)>>);
 
