@@ -86,7 +86,7 @@
         />
         {#if rollout.unreached}
           {@const { count, names } = rollout.unreached}
-          {@const more = count > names.length ? ` and ${count - names.length} more` : ""}
+          {const more = $derived(count > names.length ? ` and ${count - names.length} more` : "")}
           <Notice text="Not reached when it ended: {names.join(', ')}{more}" />
         {/if}
         {#each rollout.warnings ?? [] as { summary }, place (place)}<Notice text={summary} />{/each}
