@@ -144,7 +144,8 @@ pub async fn run(context: &Context, command: FleetCommand) -> Result<Exit> {
         FleetCommand::Rename(args) => change::rename(context, Kind::Target, args).await,
         FleetCommand::Admit { name } => {
             let answer = client.send(api::admit_target(&name)).await?;
-            let text = || format!("admitted target {name}; a running agent joins within a minute");
+            let text =
+                || format!("admitted target {name}; a running agent joins within a minute\n");
             context.output.result(&answer.value, text)?;
             Ok(Exit::Done)
         }

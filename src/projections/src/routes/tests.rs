@@ -179,6 +179,15 @@ impl Templates {
                     })
                     .unwrap();
             }
+            Operation::Fence { environment: number, targets } => {
+                let key = deployment_key(&environment(*number), &name("shop"));
+                let stored = swell_records::tables::ReadTables::get::<Deployment>(&*tables, &key);
+                if let Some(mut deployment) = stored.unwrap() {
+                    deployment.fence.targets =
+                        (0..TARGETS).filter(|target| targets & (1 << target) != 0).collect();
+                    tables.put(&deployment).unwrap();
+                }
+            }
             Operation::EndRollout { environment: number, release } => {
                 put_rollout(tables, &self.rollout_of(*number, *release, RolloutState::Deployed));
             }
@@ -252,6 +261,7 @@ enum Operation {
     Members { environment: u8, members: u8 },
     RemoveEnvironment { environment: u8 },
     Deploy { environment: u8, stable: Option<u64>, release: Option<u64> },
+    Fence { environment: u8, targets: u8 },
     EndRollout { environment: u8, release: u64 },
     RemoveDeployment { environment: u8 },
     Release { release: u64, variant: u8 },
@@ -270,6 +280,8 @@ fn operation() -> impl Strategy<Value = Operation> {
         1 => (0_u8..2).prop_map(|environment| Operation::RemoveEnvironment { environment }),
         3 => (0_u8..2, proptest::option::of(0..RELEASES), proptest::option::of(0..RELEASES))
             .prop_map(|(environment, stable, release)| Operation::Deploy { environment, stable, release }),
+        2 => (0_u8..2, any::<u8>())
+            .prop_map(|(environment, targets)| Operation::Fence { environment, targets }),
         1 => (0_u8..2, 0..RELEASES).prop_map(|(environment, release)| Operation::EndRollout { environment, release }),
         1 => (0_u8..2).prop_map(|environment| Operation::RemoveDeployment { environment }),
         2 => (0..RELEASES, 0_u8..4).prop_map(|(release, variant)| Operation::Release { release, variant }),
