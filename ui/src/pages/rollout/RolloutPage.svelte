@@ -85,7 +85,7 @@
           hint={rollout.ended && explained.hint === rollout.watch?.hint ? null : explained.hint}
         />
         {#if rollout.unreached}
-          {@const { count, names } = rollout.unreached}
+          {const { count, names } = $derived(rollout.unreached)}
           {const more = $derived(count > names.length ? ` and ${count - names.length} more` : "")}
           <Notice text="Not reached when it ended: {names.join(', ')}{more}" />
         {/if}
