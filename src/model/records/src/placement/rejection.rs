@@ -26,7 +26,7 @@ pub enum PlacementRejection {
         service: ServiceName,
         target: TargetName,
         /// The labels that the release selects. Version 0.2.0 left them out.
-        #[serde(default)]
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         select: BTreeMap<String, String>,
     },
     /// A lower count keeps the oldest instances, even if they are away.
