@@ -42,6 +42,7 @@ impl Asleep {
         if let Some(Sleep { until, decision: before, .. }) = self.rollouts.remove(&rollout.id)
             && until.is_none_or(|until| seen.elapsed < until)
             && !decision.is_like(&before)
+            && !(waits_for_task(decision) && waits_for_task(&before))
         {
             return Err(format!(
                 "{} slept until {until:?} through {decision:?}, after {before:?}",
@@ -83,6 +84,14 @@ fn is_polled(decision: &Next) -> bool {
         decision.waits_for,
         Some(WaitReason::Blocked(Planning | Accessory { .. } | Promotion(_)))
     )
+}
+
+/// Whether the rollout can only wait until its task has run. The reason may change with the run of
+/// an earlier rollout, which wakes nobody, and need not.
+fn waits_for_task(decision: &Next) -> bool {
+    use WaitReason::{Task, TaskUnknown};
+    decision.action.is_none()
+        && matches!(decision.waits_for, Some(Task { .. } | TaskUnknown { .. }))
 }
 
 fn is_about_presence(change: &Change) -> bool {

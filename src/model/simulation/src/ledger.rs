@@ -27,8 +27,9 @@ pub struct Homes {
     pub present: BTreeSet<u32>,
     /// The machines from which a person has moved it, each with the log index of the move.
     pub former: BTreeMap<u32, u64>,
-    /// Number of times that a person has accepted a start without the data.
-    empty_starts: usize,
+    /// Number of further homes that are no fault of the rules, as when a person has accepted a
+    /// start without the data.
+    excused: usize,
 }
 
 /// How often the migration of one build has started in an environment.
@@ -44,7 +45,7 @@ struct Starts {
 #[derive(Default)]
 pub struct Ledger {
     pub homes: BTreeMap<DeploymentId, Homes>,
-    migrations: BTreeMap<(EnvironmentName, BuildId), Starts>,
+    migrations: BTreeMap<(DeploymentId, BuildId), Starts>,
 }
 
 impl Ledger {
@@ -90,7 +91,7 @@ impl Ledger {
 
     fn consented(&mut self, deployment: DeploymentId, consent: Consent) {
         if consent.allows_empty_data {
-            self.homes.entry(deployment).or_default().empty_starts += 1;
+            self.homes.entry(deployment).or_default().excused += 1;
         }
     }
 
@@ -112,9 +113,14 @@ impl Ledger {
                 directory.has_rows = request.data == MovedData::Copied;
                 homes.present.insert(agent.number);
                 homes.former.remove(&agent.number);
-            } else if !agent.target.is_some_and(|target| bound.contains(target))
-                && homes.present.remove(&agent.number)
-            {
+                continue;
+            }
+
+            // A machine that is cut off may not even have started the instance that it was given.
+            let is_bound = agent.target.is_some_and(|target| bound.contains(target));
+            let desired = agent.desired.as_ref().and_then(|it| it.release_of(&request.deployment));
+            let is_assigned = desired.is_some_and(|it| it.services.contains_key(&request.service));
+            if !is_bound && (homes.present.remove(&agent.number) || is_assigned) {
                 homes.former.insert(agent.number, index);
             }
         }
@@ -134,8 +140,7 @@ impl Ledger {
         homes.former.remove(&agent.number);
         homes.present.insert(agent.number);
         let with_data = agent.instances_of(id).iter().filter(|instance| instance.has_data);
-        if with_data.count() > 1 || homes.present.len() > wanted.saturating_add(homes.empty_starts)
-        {
+        if with_data.count() > 1 || homes.present.len() > wanted.saturating_add(homes.excused) {
             return Err(format!("16: {id} starts on {}, and has {homes:?}", agent.name));
         }
         Ok(())
@@ -166,24 +171,30 @@ impl Ledger {
         release: &ReleaseId,
     ) -> &mut Starts {
         let build = tables.find::<Release>(&release_key(release)).map_or(BuildId(0), |it| it.build);
-        self.migrations.entry((environment.clone(), build)).or_default()
+        self.migrations
+            .entry((DeploymentId::new(&release.pipeline, environment), build))
+            .or_default()
     }
 
-    /// Forgets what a cluster that is restored to `tables` cannot find out: the migrations of
-    /// builds whose numbers it will use again, and data that no instance uses, on machines to which
-    /// it does not bind that data.
+    /// Forgets what a cluster that is restored to `tables` cannot find out. That is the migrations
+    /// of builds and first deploys that came after the backup, and data on other machines than
+    /// those on which the backup knows it to exist.
     pub fn restored(&mut self, tables: &MemoryTables, agents: &[Agent]) {
         let next_build = state::cluster(tables).next_build;
-        self.migrations.retain(|(_, build), _| build.0 < next_build);
+        let load = |id: &DeploymentId| Deployment::load(tables, id).unwrap();
+        self.migrations.retain(|(id, build), _| build.0 < next_build && load(id).is_in_use());
 
         for (id, homes) in &mut self.homes {
-            let deployment = Deployment::load(tables, id).unwrap();
-            let is_bound = |agent: &Agent| {
-                let target = state::target_number(tables, &agent.name);
-                let mut all = deployment.placement.data.values();
-                target.is_some_and(|target| all.any(|data| data.targets().contains(target)))
+            let placement = load(id).placement;
+            let is_known = |agent: &Agent| {
+                let Some(target) = state::target_number(tables, &agent.name) else { return false };
+                let mut bindings = placement.data.values().filter_map(|data| data.on(target));
+                bindings.any(|binding| !binding.existing.is_empty())
             };
-            homes.present.retain(|number| is_bound(&agents[*number as usize]));
+            // Each copy that still runs becomes a home again when its instance restarts.
+            let runs = |agent: &&Agent| agent.instances_of(id).iter().any(|one| one.has_data);
+            homes.excused += agents.iter().filter(runs).count().saturating_sub(1);
+            homes.present.retain(|number| is_known(&agents[*number as usize]));
             homes.former.clear();
         }
     }

@@ -196,12 +196,16 @@ fn run(first: u64, count: u64) -> Seen {
 }
 
 /// Finds the shortest failing history for `seed`, and describes it with its last commands.
-fn shrunk(seed: u64) -> String {
-    let lengths = (1..=4).map(|step| commands(seed) * step / 4);
+fn shrunk(seed: u64, failure: &str) -> String {
+    // A shorter history may fail for another reason, which would be misleading.
+    let kind = |why: &str| Vec::from_iter(why.split(' ').take(3).map(str::to_owned));
+    let lengths = [commands(seed) / 4, commands(seed)];
     for length in lengths {
         let mut history = History::new(seed, None);
         history.trace.length = number("TRACE").map_or(history.trace.length, |count| count as usize);
-        if let Err(why) = outcome(&mut history, length) {
+        if let Err(why) = outcome(&mut history, length)
+            && kind(&why) == kind(failure)
+        {
             return format!(
                 "after {} commands, faults for {length}: {why}\n{}",
                 history.applied,
@@ -228,7 +232,7 @@ fn invariants_hold_in_every_history_and_everything_ends() {
         );
         panic!(
             "{failed}\n{why}\nto repeat: cargo xtask simulate --seed {seed} --histories 1\n{}",
-            shrunk(*seed)
+            shrunk(*seed, why)
         );
     }
 

@@ -7,6 +7,8 @@ use swell_records::rollout::{
 };
 use swell_values::units::{Millis, Timestamp};
 
+use super::decide::end_of_stage;
+
 /// A stage of a rollout. The measurement restarts when any field changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stage {
@@ -36,8 +38,6 @@ struct Watch {
     since: Millis,
     /// Time recorded in state when the watch began.
     before: Millis,
-    /// The most recent end of a bake or deadline that the leader waited for.
-    due: Option<Millis>,
 }
 
 /// The clock of one rollout. The caller must always pass the current time of the same monotonic
@@ -53,7 +53,7 @@ impl StageClock {
         let stage = Stage::of(rollout);
         let watch = match self.watch {
             Some(watch) if watch.stage == stage => watch,
-            _ => Watch { stage, since: now, before: rollout.elapsed, due: None },
+            _ => Watch { stage, since: now, before: rollout.elapsed },
         };
         self.watch = Some(watch);
         let seen = if stage.paused_at.is_some() { 0 } else { now.0.saturating_sub(watch.since.0) };
@@ -64,16 +64,17 @@ impl StageClock {
     /// the result of [`StageClock::elapsed`], and `due` is the result of
     /// [`next_due`](crate::rollout::decide::next_due).
     pub fn due_record(
-        &mut self,
+        &self,
         rollout: &RolloutHead,
         elapsed: Millis,
         due: Option<Millis>,
     ) -> Option<RolloutAction> {
-        let watch = self.watch.as_mut()?;
-        watch.due = due.or(watch.due);
+        self.watch.as_ref()?;
         // Record the end of a bake or deadline, because other servers use the time in state to
-        // report what the rollout waits for.
-        let is_over = watch.due.is_some_and(|due| rollout.elapsed < due && due <= elapsed);
+        // report what the rollout waits for. The end may come to matter only long after it has
+        // passed, as when the wave's last target leaves.
+        let end = end_of_stage(rollout);
+        let is_over = end.is_some_and(|end| rollout.elapsed < end && end <= elapsed);
         let has_grown = due.is_some() && elapsed >= next_record(rollout);
         if rollout.state == RolloutState::Blocked || !(is_over || has_grown) {
             return None;

@@ -11,6 +11,7 @@ use swell_records::{
     fleet::{Environment, FleetAction},
     health::HealthState,
     placement::{MovedData, PlacementAction},
+    protection::{Protection, ProtectionAction},
     rejection::{Rejection, RuleError},
     remedy::{Manage, Remedy, Step as Outside},
     restore::Consent,
@@ -25,9 +26,10 @@ use swell_rules::{
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, TargetName},
     principal::{Principal, Role},
+    testing::name,
 };
 
-use super::{History, Step};
+use super::{History, Step, settings::set_secret};
 use crate::{agent::Agent, state};
 
 /// The most remedies that one deployment may need. A history can pile up many troubles: a freeze,
@@ -46,7 +48,9 @@ impl History {
         let mut followed: BTreeMap<DeploymentId, Vec<Remedy>> = BTreeMap::new();
         loop {
             self.come_to_rest()?;
-            let Some((id, remedies)) = self.first_advice() else { break };
+            // One deployment may wait for another, so the operator takes turns among them.
+            let turns = |(id, _): &(DeploymentId, _)| followed.get(id).map_or(0, Vec::len);
+            let Some((id, remedies)) = self.advice().into_iter().min_by_key(turns) else { break };
             let so_far = followed.entry(id.clone()).or_default();
             if so_far.len() == STEPS_MAX {
                 let last = &so_far[STEPS_MAX - 3..];
@@ -63,11 +67,11 @@ impl History {
         deployments.iter().try_for_each(|deployment| self.needs_no_remedy(deployment))
     }
 
-    fn first_advice(&self) -> Option<(DeploymentId, Vec<Remedy>)> {
-        self.world.tables.records::<Deployment>().find_map(|deployment| {
-            let remedies = for_deployment(&self.world.tables, deployment).unwrap();
-            if remedies.is_empty() { None } else { Some((deployment.id(), remedies)) }
-        })
+    /// The deployments that have remedies.
+    fn advice(&self) -> Vec<(DeploymentId, Vec<Remedy>)> {
+        let tables = &self.world.tables;
+        let advise = |one: &Deployment| (one.id(), for_deployment(tables, one).unwrap());
+        tables.records().map(advise).filter(|(_, remedies)| !remedies.is_empty()).collect()
     }
 
     fn needs_no_remedy(&self, deployment: &Deployment) -> Step {
@@ -97,6 +101,9 @@ impl History {
         for remedy in remedies {
             let is_followed = match remedy {
                 Remedy::Step(step) => self.take_step(deployment, step, refusals)?,
+                Remedy::Manage(task) if is_by_hand(task) => {
+                    self.manage(deployment, task, refusals)?
+                }
                 Remedy::Wait(_) => refused.is_some(),
                 _ => self.give_command(deployment, remedy, refused, refusals)?,
             };
@@ -246,6 +253,23 @@ impl History {
         }
     }
 
+    /// Follows a remedy whose command needs input that only a person has.
+    fn manage(&mut self, deployment: &DeploymentId, task: &Manage, refusals: usize) -> Followed {
+        let action: Action = match task {
+            Manage::RebuildCommit(_) => return self.push_fix(deployment, refusals),
+            Manage::RemoveAbsentTarget => {
+                let mut gone = self.agents.iter().filter(|agent| agent.is_gone);
+                let known = |agent: &&Agent| {
+                    state::target_number(&self.world.tables, &agent.name).is_some()
+                };
+                let Some(agent) = gone.find(known) else { return Ok(false) };
+                FleetAction::Remove { name: agent.name.clone() }.into()
+            }
+            _ => set_secret(&self.pipelines).into(),
+        };
+        self.insist(deployment, action, refusals).map(|()| true)
+    }
+
     /// Starts or reconnects the chosen machines, unless they are connected or gone for good.
     fn bring_back(&mut self, is_chosen: impl Fn(&Agent) -> bool) -> Followed {
         let mut has_returned = false;
@@ -278,6 +302,18 @@ impl History {
         agent.labels = labels;
         self.agents.push(agent);
         self.reconnect(place)?;
+        if self.agents[place].session.is_none() {
+            // Every machine with these labels would belong to a protected environment and to
+            // another. No machine can satisfy both, so the administrator ends the protection.
+            let protection = Protection::default();
+            let why = Some("it cannot have targets".to_owned());
+            self.person(ProtectionAction::Protect {
+                environment: name("production"),
+                protection,
+                why,
+            })?;
+            self.reconnect(place)?;
+        }
         Ok(self.agents[place].session.is_some())
     }
 
@@ -309,4 +345,9 @@ impl History {
         self.connect(place, place % self.servers.len())?;
         self.say_presence()
     }
+}
+
+fn is_by_hand(task: &Manage) -> bool {
+    use Manage::{PermitSecret, RebuildCommit, RemoveAbsentTarget, SetSecret};
+    matches!(task, RebuildCommit(_) | RemoveAbsentTarget | PermitSecret | SetSecret(_))
 }

@@ -10,7 +10,7 @@ use swell_records::{
         observation::{AssignedBy, Progress},
     },
     gate::Gate,
-    rollout::{Purpose, Rollout, RolloutAction, RolloutCounts, RolloutState, Verdict},
+    rollout::{Deployment, Purpose, Rollout, RolloutAction, RolloutCounts, RolloutState, Verdict},
 };
 use swell_rules::{
     context::Applied,
@@ -340,7 +340,7 @@ impl Checks {
             "rolling-back"
                 if has_moved
                     && rollout.purpose == Purpose::Deploy
-                    && rollout.stable.as_ref() != Some(release) =>
+                    && stable_on_record(history, rollout).as_ref() != Some(release) =>
             {
                 self.bad.insert(place);
             }
@@ -414,6 +414,12 @@ fn steps_passed_their_checks(rollout: &Rollout) -> Check {
         }
     }
     Ok(())
+}
+
+/// The release that was stable before `rollout`, even if a restore has set it aside.
+fn stable_on_record(history: &History, rollout: &Rollout) -> Option<ReleaseId> {
+    let deployment = Deployment::load(&history.world.tables, &rollout.deployment_id()).unwrap();
+    rollout.stable.clone().or(deployment.as_recorded().stable)
 }
 
 /// The release that the agent of `target` follows, regardless of its reports. `None` if the agent

@@ -56,11 +56,12 @@ pub(super) fn differences<T: ReadTables>(
     let recorded = deployment.as_recorded();
 
     let keepers = existing_of(tables, &deployment.keepers)?;
-    let outside = &keepers - &members;
     // A connected target has reported all that it runs. If that is nothing, as on a machine that
-    // was replaced since its inventory, nobody has to wait for it.
-    let unreported = running.values().fold(keepers, |left, reported| left - reported);
-    let unreported = &unreported - connected_of(tables, &unreported)?;
+    // was replaced since its inventory, it neither holds anything up nor runs outside.
+    let unreported = running.values().fold(keepers.clone(), |left, reported| left - reported);
+    let empty = connected_of(tables, &unreported)?;
+    let unreported = unreported - &empty;
+    let outside = keepers - empty - &members;
     let (unsurveyed, strangers) = unsurveyed(tables, detachment, &members)?;
     let silent = unsurveyed | unreported;
 

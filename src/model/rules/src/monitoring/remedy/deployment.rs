@@ -80,8 +80,17 @@ pub fn for_wait<T: ReadTables>(
         WaitReason::Blocked(BlockReason::Promotion(promotion)) => {
             let id = DeploymentId::new(&rollout.pipeline, &promotion.from);
             let there = Deployment::load(tables, &id)?;
-            let health = DeploymentHealth::of(tables, &there, &connected(tables)?)?;
-            for_running(tables, &there, &health)
+            let is_on_its_way = there.open_rollouts().next().is_some();
+            if is_on_its_way || there.stable.as_ref() == Some(&rollout.release) {
+                let health = DeploymentHealth::of(tables, &there, &connected(tables)?)?;
+                return for_running(tables, &there, &health);
+            }
+            // Its rollout there has ended without success, so waiting does not help.
+            let release = Some(rollout.release.clone());
+            let deploy = Remedy::Deploy { deployment: id, release, consent: Default::default() };
+            let has_failed = there.history.iter().any(|past| past.release == rollout.release);
+            let abort = Remedy::Abort(rollout.id);
+            Ok(if has_failed { vec![abort, deploy] } else { vec![deploy, abort] })
         }
         WaitReason::Paused { reason: PauseReason::Inconclusive(Evidence::Maintenance), .. }
             if Maintenance::of(tables, &rollout.deployment_id())?.is_some() =>

@@ -16,7 +16,7 @@ use swell_records::{
     rollout::{Deployment, Purpose, Rollout, RolloutState, default_goal},
     tables::{ReadTables, TablesError, key},
 };
-use swell_values::ids::{EnvironmentName, ServiceName};
+use swell_values::ids::{EnvironmentName, ReleaseId, ServiceName};
 
 use super::targets::{away, first_of, move_data};
 use crate::{
@@ -39,6 +39,10 @@ pub(super) fn for_targets<T: ReadTables>(
         }
     }
 
+    if let Some(target) = left_out_carrier(tables, deployment, health)? {
+        return Ok(vec![Remedy::Uncordon(target.info.name)]);
+    }
+
     let broken = for_broken_target(tables, deployment, health)?;
     if !broken.is_empty() {
         return Ok(broken);
@@ -55,6 +59,25 @@ pub(super) fn for_targets<T: ReadTables>(
     Ok(if health.lacks_gateway { vec![Step::StartGateway.into()] } else { Vec::new() })
 }
 
+/// A target that should run a missing instance, and never got the release because it is cordoned.
+fn left_out_carrier<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Option<Target>, TablesError> {
+    let mut carriers = RoaringBitmap::new();
+    for entry in &deployment.placement.services {
+        if health.services.get(&entry.service).is_some_and(|it| it.serving < it.wanted) {
+            carriers |= entry.placed.targets();
+        }
+    }
+    first_of(tables, &cordoned_of(tables, &(carriers & retained(deployment)))?)
+}
+
+fn retained(deployment: &Deployment) -> RoaringBitmap {
+    deployment.retained.iter().fold(RoaringBitmap::new(), |all, (_, targets)| all | targets)
+}
+
 pub(super) fn for_shortfall<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -62,7 +85,8 @@ pub(super) fn for_shortfall<T: ReadTables>(
     shortfall: &Shortfall,
 ) -> Result<Vec<Remedy>, TablesError> {
     let environment = &deployment.environment;
-    let entry = deployment.placement.entries(service).next();
+    let entries = || deployment.placement.entries(service);
+    let entry = entries().find(|it| it.shortfall.as_ref() == Some(shortfall)).or(entries().next());
     let select = entry.map(|entry| entry.demand.select.clone()).unwrap_or_default();
     let labels = wanted_labels(tables, environment, select)?;
     let add_target = Remedy::from(Step::AddTarget(environment.clone()));
@@ -89,7 +113,7 @@ pub(super) fn for_shortfall<T: ReadTables>(
 }
 
 /// The labels that a target needs to be in `environment`, together with those of `select`.
-fn wanted_labels<T: ReadTables>(
+pub(super) fn wanted_labels<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,
     mut select: BTreeMap<String, String>,
@@ -137,9 +161,7 @@ fn for_broken_target<T: ReadTables>(
         return Ok(Vec::new());
     }
 
-    let retained = deployment.retained.iter().map(|(_, targets)| targets);
-    let retained = retained.fold(RoaringBitmap::new(), |all, targets| all | targets);
-    if target.cordoned.is_some() && retained.contains(target.index) {
+    if target.cordoned.is_some() && retained(deployment).contains(target.index) {
         // It keeps a release that the other targets have left.
         return Ok(vec![Remedy::Uncordon(name)]);
     }
@@ -148,6 +170,10 @@ fn for_broken_target<T: ReadTables>(
     let works_elsewhere = health.count(TargetHealth::Healthy) > unhealthy.len();
     if !is_machine && !works_elsewhere {
         return Ok(Vec::new());
+    }
+    // No other target could replace an instance with data, so a drain would only stop it.
+    if deployment.placement.data.values().any(|data| data.owners().contains(target.index)) {
+        return Ok(vec![Step::RepairTarget(name).into()]);
     }
     let drain = Remedy::Drain { target: name.clone(), allow_outage: false };
     Ok(vec![Step::RepairTarget(name).into(), drain])
@@ -238,7 +264,13 @@ fn after_failed_rollback<T: ReadTables>(
 /// The command that takes the way back, or else a fix.
 fn go_back<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Vec<Remedy>, TablesError> {
     let id = deployment.id();
-    let Some(release) = way_back(tables, deployment)? else {
+    // A way back that has failed twice in a row is no remedy any more.
+    let has_failed_twice = |release: &ReleaseId| {
+        let tries = deployment.history.iter().take(2);
+        tries.filter(|past| past.release == *release && past.end != RolloutState::Deployed).count()
+            == 2
+    };
+    let Some(release) = way_back(tables, deployment)?.filter(|it| !has_failed_twice(it)) else {
         return Ok(vec![Step::PushFix.into(), Look::Logs(id).into()]);
     };
     if Some(&release) == default_goal(tables, deployment)?.as_ref() {

@@ -3,22 +3,24 @@
 
 use swell_records::{
     accessory::AccessoryRejection,
-    fleet::{cordoned_of, members},
+    fleet::{TargetByName, cordoned_of, members},
     pipeline::Pipeline,
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
     remedy::{Look, Manage, Remedy, Step},
     restore::{Consent, RestoreRejection},
-    rollout::{Deployment, EndReason, RollbackReason, Rollout, RolloutHead, RolloutState},
+    rollout::{
+        Deployment, EndReason, RollbackReason, Rollout, RolloutHead, RolloutState, accessories_of,
+    },
     tables::{ReadTables, TablesError, key},
 };
 use swell_values::{
-    ids::{DeploymentId, ReleaseId},
+    ids::{DeploymentId, ReleaseId, TargetName},
     subject::Subject,
 };
 
 use super::{
-    running::for_shortfall,
+    running::{for_shortfall, wanted_labels},
     targets::{away, first_of, move_data},
 };
 use crate::{
@@ -81,6 +83,11 @@ fn before_start<T: ReadTables>(
                 let join = Step::JoinAgain(targets.names[0].clone());
                 return Ok(vec![join.into(), Remedy::start(&deployment.id(), Consent::default())]);
             }
+            Difference::Outside(targets) if !targets.names.is_empty() => {
+                if has_data(deployment) && !comparison.lacks_environment {
+                    return bring_into_environment(tables, deployment, &targets.names[0]);
+                }
+            }
             Difference::Data { service, reported, .. } => {
                 let mut remedies =
                     move_data(tables, deployment, service, reported.names.first().cloned())?;
@@ -104,6 +111,28 @@ fn before_start<T: ReadTables>(
         Err(RuleError::Tables(error)) => Err(error),
         _ => Ok(Vec::new()),
     }
+}
+
+fn has_data(deployment: &Deployment) -> bool {
+    let mut services = deployment.detached.iter().flat_map(|it| it.services.values());
+    services.any(|service| service.has_data)
+}
+
+/// Makes `name` a member again. It may hold data, which no deploy can use while it is outside.
+fn bring_into_environment<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    name: &TargetName,
+) -> Result<Vec<Remedy>, TablesError> {
+    let known: Option<TargetByName> = tables.get(&key(name.as_str()))?;
+    let target = first_of(tables, &known.map(|known| known.index).into_iter().collect())?;
+    let remedy = if target.is_some_and(|target| target.is_drained) {
+        Remedy::Uncordon(name.clone())
+    } else {
+        let labels = wanted_labels(tables, &deployment.environment, Default::default())?;
+        Remedy::Label { target: name.clone(), labels }
+    };
+    Ok(vec![remedy, Remedy::Undeploy(deployment.id())])
 }
 
 /// The application's release that is known to have run, and that may run again. None if the fleet
@@ -166,6 +195,11 @@ fn start<T: ReadTables>(
     let newer = newer_release(tables, deployment, known.as_ref())?;
     let mut failed = None;
     for source in known.into_iter().chain(newer) {
+        let obstacles = for_unplaced_accessory(tables, deployment, &source)?;
+        if !obstacles.is_empty() {
+            return Ok(obstacles);
+        }
+
         let again = start_from(tables, deployment, &source)?;
         match last_try(tables, deployment, &source)? {
             Some(rollout) => match after_try(tables, deployment, &rollout, again)? {
@@ -306,6 +340,26 @@ fn after_refusal<T: ReadTables>(
         }
         _ => Ok(Some(vec![again])),
     }
+}
+
+/// Like [`for_unplaced`], for an accessory of `source` whose last start was canceled.
+fn for_unplaced_accessory<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    source: &Release,
+) -> Result<Vec<Remedy>, TablesError> {
+    for accessory in accessories_of(tables, &deployment.id().owner())? {
+        let name = accessory.pipeline.accessory();
+        let is_needed = name.is_some_and(|name| source.file.accessory.contains_key(&name));
+        if let Some(last) = accessory.history.first()
+            && last.end == RolloutState::Canceled
+            && accessory.stable.is_none()
+            && is_needed
+        {
+            return for_unplaced(tables, &accessory, &last.release);
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// What gives the services of `release` a target that a rollout may change. Empty if they have one.

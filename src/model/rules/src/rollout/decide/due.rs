@@ -4,7 +4,7 @@
 
 use swell_records::{
     gate::Gate,
-    rollout::{Rollout, RolloutState},
+    rollout::{Rollout, RolloutHead, RolloutState},
     tables::{ReadTables, TablesError},
 };
 use swell_values::units::Millis;
@@ -28,7 +28,7 @@ pub fn next_due<T: ReadTables>(
 }
 
 /// The only elapsed time in the current stage at which the result of [`next`] can change.
-fn end_of_stage(rollout: &Rollout) -> Option<Millis> {
+pub(crate) fn end_of_stage(rollout: &RolloutHead) -> Option<Millis> {
     let settings = &rollout.settings;
     // A deadline is missed only when the elapsed time exceeds it, which is one millisecond later.
     let after = |deadline: Millis| Millis(deadline.0.saturating_add(1));

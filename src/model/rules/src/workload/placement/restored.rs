@@ -67,7 +67,8 @@ pub fn data_conflicts<T: ReadTables>(
 
     let all = reported_anywhere(tables, deployment)?;
     for (service, data) in &deployment.placement.data {
-        let with_data = all.service(service).with_data;
+        // The state knows that the copy behind a fence is outdated, so it contradicts nothing.
+        let with_data = all.service(service).with_data - &deployment.fence.targets;
         let bound = data.owners() - &with_data;
         let reported = with_data - data.owners();
         if !bound.is_empty() && !reported.is_empty() {
