@@ -306,6 +306,7 @@ fn deploy_and_roll_back(site: &Site, shop: &Repo, version: u32, holder: &str) {
     run(&client, "rollback shop");
     site.wait_until_all_serve(1);
     site.assert_keeps_data_and_secret(holder);
+    run(&client, "hold lift shop -e production");
 }
 
 #[track_caller]
