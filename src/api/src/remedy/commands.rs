@@ -199,7 +199,7 @@ fn manage(command: &Manage) -> Words {
             run("an administrator lets the machine back in", format!("token renew {token}"))
         }
         Manage::RevokeMachine(token) => run(
-            "if it replaces the other machine, first revoke that one",
+            "if the other machine is off for good, first revoke that one",
             format!("token revoke {token}"),
         ),
         Manage::RevokeTokensOf(name) => {
