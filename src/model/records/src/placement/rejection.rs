@@ -92,3 +92,31 @@ impl PlacementRejection {
         }
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use swell_values::testing::name;
+
+    use super::*;
+
+    /// The variant as version 0.2.0 had it.
+    #[derive(Serialize)]
+    #[serde(rename_all = "snake_case")]
+    enum Former {
+        DataNotSelected { deployment: DeploymentId, service: ServiceName, target: TargetName },
+    }
+
+    /// The hash of an event is that of its encoding, which includes its rejection.
+    #[test]
+    fn stored_rejection_without_labels_keeps_its_bytes() {
+        let former = Former::DataNotSelected {
+            deployment: name("shop/production"),
+            service: name("web"),
+            target: name("web-1"),
+        };
+        let stored = rmp_serde::to_vec_named(&former).unwrap();
+        let read: PlacementRejection = rmp_serde::from_slice(&stored).unwrap();
+        assert_eq!(rmp_serde::to_vec_named(&read).unwrap(), stored);
+    }
+}
