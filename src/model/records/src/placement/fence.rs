@@ -4,7 +4,7 @@
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    ids::{ServiceName, TargetName},
+    ids::{AgentId, ServiceName, TargetName},
     units::Timestamp,
 };
 
@@ -39,10 +39,24 @@ pub struct OldCopy {
     /// The number that the target had. A removed target gets another one when it returns.
     pub target: u32,
     pub name: TargetName,
+    /// The agent of the machine that has the copy. `None` if it had not reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<AgentId>,
     /// About when the servers last heard from the target.
     pub silent_since: Timestamp,
     /// When the data got its new home. `None` if the target was only removed so far.
     pub moved_at: Option<Timestamp>,
     /// When the target reported that the instance has stopped.
     pub stopped_at: Option<Timestamp>,
+}
+
+impl OldCopy {
+    /// Whether the copy is on `target`, whose reports come from `agent`. The name does not tell,
+    /// because another machine may have taken it.
+    pub fn is_on(&self, target: u32, agent: Option<&AgentId>) -> bool {
+        match (&self.agent, agent) {
+            (Some(old), Some(agent)) => old == agent,
+            _ => self.target == target,
+        }
+    }
 }

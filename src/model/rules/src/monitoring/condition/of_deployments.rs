@@ -178,7 +178,7 @@ pub(super) fn old_copies(deployment: &Deployment, now: Timestamp) -> Vec<Finding
         let Some(moved_at) = copy.moved_at else { continue };
         let last_news = moved_at.max(copy.stopped_at.unwrap_or(moved_at));
         if now.since(last_news) < LISTED_FOR {
-            let aspect = format!("old-copy/{}/{}", copy.service, copy.name);
+            let aspect = format!("old-copy/{}/{}/{}", copy.service, copy.name, copy.target);
             let cause = Cause::OldCopy { deployment: id.clone(), copy: copy.clone() };
             found.push(Finding::of_deployment(&id, &aspect, ConditionKind::OldCopy, cause));
         }

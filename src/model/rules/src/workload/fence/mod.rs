@@ -36,7 +36,7 @@ use swell_records::{
 };
 use swell_values::{
     check::{Check, is_enforced},
-    ids::{DeploymentId, ServiceName},
+    ids::{AgentId, DeploymentId, ServiceName},
     units::Timestamp,
 };
 use swell_wire::protocol::SILENCE_MAX;
@@ -143,8 +143,9 @@ pub(crate) fn note_old_copy<T: Tables>(
         return Ok(());
     }
 
+    let agent = seen.as_ref().map(|seen| &seen.origin.agent);
     let copies = &mut deployment.old_copies;
-    copies.retain(|copy| copy.service != *service || copy.name != target.info.name);
+    copies.retain(|copy| copy.service != *service || !copy.is_on(target.index, agent));
     if copies.len() == OLD_COPIES_MAX {
         copies.remove(0);
     }
@@ -152,6 +153,7 @@ pub(crate) fn note_old_copy<T: Tables>(
         service: service.clone(),
         target: target.index,
         name: target.info.name.clone(),
+        agent: agent.cloned(),
         silent_since: silent_since(context.tables, target.index, context.at)?,
         moved_at: None,
         stopped_at: None,
@@ -170,13 +172,13 @@ fn silent_since<T: ReadTables>(
     Ok(Timestamp(lost_at.0.saturating_sub(TARGET_GRACE.0 + SILENCE_MAX.0)))
 }
 
-/// The reports of a batch that may lift a fence, each with its target and the step it answers.
+/// The reports of a batch that may lift a fence, each with its target, agent and answered step.
 #[derive(Default)]
-pub(crate) struct Answers(BTreeMap<DeploymentId, Vec<(u32, AssignedBy)>>);
+pub(crate) struct Answers(BTreeMap<DeploymentId, Vec<(u32, AgentId, AssignedBy)>>);
 
 impl Answers {
     /// Notes a report, if no instance is left from before the step that it answers.
-    pub fn observe(&mut self, Observation { target, report, .. }: &Observation) {
+    pub fn observe(&mut self, Observation { target, report, origin, .. }: &Observation) {
         let Some(step @ AssignedBy::Restart(_)) = report.assigned_by else { return };
 
         // A target keeps a release from before a restore, because no server could send that release
@@ -184,7 +186,11 @@ impl Answers {
         let is_replaced = report.progress == Progress::Healthy
             && report.instances.iter().all(|instance| instance.state == InstanceState::Serving);
         if report.progress == Progress::Stopped || is_replaced {
-            self.0.entry(report.deployment_id()).or_default().push((*target, step));
+            self.0.entry(report.deployment_id()).or_default().push((
+                *target,
+                origin.agent.clone(),
+                step,
+            ));
         }
     }
 
@@ -193,10 +199,10 @@ impl Answers {
         for (id, answers) in self.0 {
             let mut deployment = Deployment::load(tables, &id)?;
             let fence = deployment.fence.clone();
-            for (target, step) in answers {
+            for (target, agent, step) in answers {
                 if step == fence.step() && fence.targets.contains(target) {
                     lift(&mut deployment.fence, target);
-                    note_stop(tables, &mut deployment.old_copies, target, now)?;
+                    note_stop(&mut deployment.old_copies, target, &agent, now);
                 }
             }
             if deployment.fence != fence {
@@ -207,17 +213,10 @@ impl Answers {
     }
 }
 
-fn note_stop<T: ReadTables>(
-    tables: &T,
-    copies: &mut [OldCopy],
-    target: u32,
-    now: Timestamp,
-) -> Result<(), TablesError> {
-    for copy in copies.iter_mut().filter(|copy| copy.stopped_at.is_none()) {
-        let record: Option<Target> = tables.get(&key(target))?;
-        if copy.target == target || record.is_some_and(|record| record.info.name == copy.name) {
+fn note_stop(copies: &mut [OldCopy], target: u32, agent: &AgentId, now: Timestamp) {
+    for copy in copies {
+        if copy.stopped_at.is_none() && copy.is_on(target, Some(agent)) {
             copy.stopped_at = Some(now);
         }
     }
-    Ok(())
 }

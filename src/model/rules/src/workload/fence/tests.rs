@@ -90,6 +90,16 @@ fn follow(world: &mut World, target: u32) {
     send(world, target, report);
 }
 
+/// Lets `target` answer the database's fence, through the agent that target `machine` first had.
+fn answer_as(world: &mut World, target: u32, machine: u32) {
+    let assigned_by = Some(load(world, DB).fence.step());
+    let report = Report { pipeline: name("shop+db"), assigned_by, ..converged(world, target) };
+    let mut action = world.reports(vec![(target, report)]);
+    let FleetAction::RecordReports { targets } = &mut action else { panic!() };
+    targets[0].origin.agent = AgentId(format!("agent-{machine}"));
+    world.ok(action);
+}
+
 fn routed(world: &World) -> Vec<u32> {
     let table = route_table(&world.tables, world.index).unwrap();
     let routes = table.services().values().flat_map(|route| route.releases.values().flatten());
@@ -240,10 +250,27 @@ fn removed_target_stays_out_until_it_is_admitted_and_then_stops_first() {
     assert_eq!(routed(&world), [0; 0]);
     assert!(state(&world, 3).deployments.is_empty());
 
+    answer_as(&mut world, 3, old);
     follow(&mut world, 3);
     follow(&mut world, 3);
     assert_eq!(routed(&world), [old]);
     assert!(load(&world, DB).old_copies[0].stopped_at.is_some());
+}
+
+#[test]
+fn only_the_old_machine_ends_the_warning_when_it_gets_the_data_under_its_name() {
+    for is_old_machine in [false, true] {
+        let (mut world, [old, ..]) = without_database();
+        world.ok(FleetAction::Remove { name: info(old).name });
+        world.ok(FleetAction::Admit { name: info(old).name });
+        world.ok(FleetAction::Join { info: info(old) });
+        world.connect(1, &world.members());
+
+        answer_as(&mut world, 3, if is_old_machine { old } else { 3 });
+        assert_eq!(load(&world, DB).old_copies[0].stopped_at.is_some(), is_old_machine);
+        world.ok(moving(DB, "db", None, old));
+        assert_eq!(warnings(&world, world.now), usize::from(!is_old_machine));
+    }
 }
 
 #[test]

@@ -3,11 +3,14 @@
 use roaring::RoaringBitmap;
 use swell_records::{
     event::{DataKey, EventKind},
-    fleet::{Target, connected_of, existing_of, lost_of},
+    fleet::{
+        Target, connected_of, existing_of, lost_of,
+        observation::{Observation, observation_key},
+    },
     placement::{Binding, BoundData, DataMove, MovedData, PlacementRejection, StillRuns},
     rejection::{InvalidValue, RuleError},
     rollout::Deployment,
-    tables::{ReadTables, Tables, key},
+    tables::{ReadTables, Tables, TablesError, key},
 };
 use swell_values::{ids::ServiceName, subject::Subject, units::Timestamp};
 
@@ -44,7 +47,7 @@ pub(super) fn apply<T: Tables>(
             None => {}
         }
         check_destination(context.tables, &deployment, &service, from, &to)?;
-        date_old_copy(&mut deployment, &service, from, &to, context.at);
+        date_old_copy(context.tables, &mut deployment, &service, from, to.index, context.at)?;
 
         let data = deployment.placement.data.entry(service.clone()).or_default();
         let binding = new_binding(data, from, request.data, context.index);
@@ -70,19 +73,23 @@ pub(super) fn apply<T: Tables>(
 }
 
 /// Notes when the copy on `from` became the old one. A copy on `to` is the current one again.
-fn date_old_copy(
+fn date_old_copy<T: ReadTables>(
+    tables: &T,
     deployment: &mut Deployment,
     service: &ServiceName,
     from: u32,
-    to: &Target,
+    to: u32,
     now: Timestamp,
-) {
-    deployment.old_copies.retain(|copy| copy.service != *service || copy.name != to.info.name);
+) -> Result<(), TablesError> {
+    let seen: Option<Observation> = tables.get(&observation_key(&deployment.id(), to))?;
+    let agent = seen.as_ref().map(|seen| &seen.origin.agent);
+    deployment.old_copies.retain(|copy| copy.service != *service || !copy.is_on(to, agent));
     for copy in &mut deployment.old_copies {
         if copy.service == *service && copy.target == from {
             copy.moved_at = Some(now);
         }
     }
+    Ok(())
 }
 
 /// The target whose instance the request means.
