@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use swell_values::ids::RolloutId;
 
 use super::{
-    EndReason, FailedTarget, PlacedChunks, PreviousAssignments, RollbackReason, RolloutByPipeline,
-    RolloutEvidence, RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutPlanWave, RolloutState,
-    RolloutTargets, TargetSets, Verdict, VerdictRecord, WaveStatus,
+    EndReason, Evidence, FailedTarget, PlacedChunks, PreviousAssignments, RollbackReason,
+    RolloutByPipeline, RolloutEvidence, RolloutHead, RolloutPlan, RolloutPlanTargets,
+    RolloutPlanWave, RolloutState, RolloutTargets, TargetSets, Verdict, VerdictRecord, WaveStatus,
     plan::{Plan, PlannedWave},
     record::{put_head_and_chunks, targets_key},
     state::Step,
@@ -157,6 +157,15 @@ impl Rollout {
     pub fn is_last_step(&self) -> bool {
         let wave = self.plan.waves.get(self.wave as usize);
         wave.is_none_or(|wave| self.step as usize + 1 >= wave.steps.len())
+    }
+
+    /// Whether it is a rollback that failed because it reached no target. That ending says nothing
+    /// about any release.
+    pub fn has_reached_none(&self) -> bool {
+        matches!(
+            self.end_reason,
+            Some(EndReason::Verdict { evidence: Evidence::NoneReached { .. }, .. })
+        )
     }
 
     /// Whether the current wave is the last.

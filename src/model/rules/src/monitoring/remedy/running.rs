@@ -13,7 +13,7 @@ use swell_records::{
     health::TargetHealth,
     placement::{Absence, Shortfall},
     remedy::{Look, Remedy, Step},
-    rollout::{Deployment, Purpose, Rollout, RolloutState, default_goal},
+    rollout::{Deployment, Purpose, Rollout, RolloutState, default_goal, irreversible_since},
     tables::{ReadTables, TablesError, key},
 };
 use swell_values::ids::{EnvironmentName, ReleaseId, ServiceName};
@@ -247,16 +247,28 @@ fn after_failed_rollback<T: ReadTables>(
 ) -> Result<Vec<Remedy>, TablesError> {
     let mut remedies = go_back(tables, deployment)?;
     let tries = deployment.history.iter().take_while(|past| past.end != RolloutState::Deployed);
-    let mut failed = tries.filter(|past| past.end == RolloutState::Failed);
-    let Some(last) = failed.next() else { return Ok(remedies) };
-    let Some(rollback) = Rollout::load(tables, last.rollout)? else { return Ok(remedies) };
+    let repeat = |rollback: &Rollout| Remedy::RollBack {
+        deployment: deployment.id(),
+        to: Some(rollback.release.clone()),
+    };
+
+    // A rollback that reached no target has not used up a try.
+    let mut used = Vec::new();
+    for past in tries.filter(|past| past.end == RolloutState::Failed) {
+        let Some(rollback) = Rollout::load(tables, past.rollout)? else { return Ok(remedies) };
+        if !rollback.has_reached_none() {
+            used.push(rollback);
+        } else if used.is_empty() {
+            return Ok(vec![repeat(&rollback)]);
+        }
+    }
+    let [rollback] = used.as_slice() else { return Ok(remedies) };
 
     // If no instance of its release has failed, its targets were the cause, so the person's
     // rollback deserves a second try.
     let has_release_failed = rollback.failures.iter().any(|one| one.failure.service.is_some());
-    if rollback.purpose == Purpose::Rollback && !has_release_failed && failed.next().is_none() {
-        let to = Some(last.release.clone());
-        remedies.insert(0, Remedy::RollBack { deployment: deployment.id(), to });
+    if rollback.purpose == Purpose::Rollback && !has_release_failed {
+        remedies.insert(0, repeat(rollback));
     }
     Ok(remedies)
 }
@@ -273,6 +285,9 @@ fn go_back<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Vec<Rem
     let Some(release) = way_back(tables, deployment)?.filter(|it| !has_failed_twice(it)) else {
         return Ok(vec![Step::PushFix.into(), Look::Logs(id).into()]);
     };
+    if irreversible_since(tables, deployment, &release)?.is_some() {
+        return Ok(vec![Step::PushFix.into(), Look::Logs(id).into()]);
+    }
     if Some(&release) == default_goal(tables, deployment)?.as_ref() {
         return Ok(vec![Remedy::RollBack { deployment: id, to: None }]);
     }

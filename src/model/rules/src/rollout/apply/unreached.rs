@@ -5,7 +5,7 @@ use roaring::RoaringBitmap;
 use swell_records::{
     fleet::{ObservedSets, connected_of, cordoned_of, members},
     rejection::RuleError,
-    rollout::{Deployment, EndReason, Evidence, Rollout},
+    rollout::{Deployment, Rollout},
     tables::Tables,
 };
 
@@ -47,11 +47,16 @@ pub(super) fn roll_back_on_return<T: Tables>(
     deployment: &mut Deployment,
     rollback: &Rollout,
 ) -> Result<(), RuleError> {
-    let Some(EndReason::Verdict { evidence: Evidence::NoneReached { .. }, .. }) =
-        &rollback.end_reason
-    else {
+    if !rollback.has_reached_none() {
         return Ok(());
-    };
+    }
+
+    // Absent targets report no failures, so nothing shows that the release they run has worked.
+    for quarantined in &mut deployment.quarantined {
+        if deployment.stable.as_ref() == Some(&quarantined.release) {
+            quarantined.was_working = false;
+        }
+    }
 
     let members = members(context.tables, &rollback.environment)?;
     let left_out = &(&rollback.sets.left_out - &rollback.sets.changed) & &members;

@@ -4,7 +4,7 @@ use swell_records::{
     failing_requests::{FailingRequests, RequestFault},
     fleet::{EnvironmentAction, FleetAction},
     protection::{Protection, ProtectionAction},
-    remedy::Remedy,
+    remedy::{Remedy, Step},
     rollout::{Purpose, RolloutAction, RolloutState, Verdict, WaitReason},
     tables::Record,
 };
@@ -325,6 +325,41 @@ fn rollback_that_fails_without_a_fault_of_its_release_is_tried_again() {
 
     assert_eq!(site.follow_remedies(), ["RollBack"]);
     assert_eq!(site.world.deployment().stable, Some(name("shop@1")));
+}
+
+#[test]
+fn rollback_that_reached_no_target_is_repeated_and_keeps_the_quarantine() {
+    let mut site = Site::running(1, APP);
+    site.deploy();
+    site.lose(0);
+    for _ in 0..2 {
+        let rollback = site.world.start(&name("shop@1"), Purpose::Rollback).unwrap();
+        site.settle();
+        assert!(site.world.rollout(rollback).has_reached_none());
+    }
+    site.world.connect(1, &site.world.members());
+    site.settle();
+
+    assert_eq!(site.world.deployment().left_working(), None);
+    assert_eq!(refusal_of_deploy(&mut site, "shop@2"), "quarantined");
+    let repeat = Remedy::RollBack { deployment: shop(), to: Some(name("shop@1")) };
+    assert_eq!(site.remedies(), [repeat]);
+    assert_eq!(site.follow_remedies(), ["RollBack"]);
+}
+
+#[test]
+fn irreversible_release_that_crashes_under_traffic_needs_a_fix() {
+    let mut site = Site::running(2, &format!("{APP}deploy.production.irreversible = true\n"));
+    site.deploy();
+    site.broken.insert(name("shop@2"));
+    site.settle();
+    let fault = RequestFault::NoInstance;
+    site.world.ok(EnvironmentAction::RecordFailingRequests {
+        name: name("production"),
+        pipeline: name("shop"),
+        failing: Some(FailingRequests { requests: 152, errors: 152, fault }),
+    });
+    assert_eq!(site.remedies()[0], Remedy::from(Step::PushFix));
 }
 
 #[test]
