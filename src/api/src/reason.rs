@@ -115,10 +115,7 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
             format!("a person: wave {} has no targets left; {PROMOTE_OR_ABORT}", wave + 1)
         }
         WaitReason::NoTargetsConnected { wave } => {
-            format!(
-                "a target to connect: wave {} has no connected targets; {PROMOTE_OR_ABORT}",
-                wave + 1
-            )
+            format!("a target to connect: wave {} has no connected targets", wave + 1)
         }
         WaitReason::NoTargetsHealthy { wave, targets: sample } => {
             format!(
@@ -314,12 +311,7 @@ pub fn verdict_hint(rollout: &RolloutHead) -> Option<String> {
                 | PauseReason::Inconclusive(evidence),
             ),
         ) => judgment::hint(evidence, rollout),
-        _ => match &rollout.end_reason {
-            Some(EndReason::Verdict {
-                evidence: evidence @ Evidence::NoneReached { .. }, ..
-            }) => judgment::hint(evidence, rollout),
-            _ => None,
-        },
+        _ => None,
     }
 }
 

@@ -26,7 +26,7 @@ use swell_records::{
     tables::{ReadTables, TablesError},
 };
 use swell_rules::monitoring::{
-    failing_requests::Advice, health::DeploymentHealth, remedy::for_health,
+    failing_requests::Advice, health::DeploymentHealth, oversize, remedy::for_health,
 };
 use swell_values::ids::DeploymentId;
 
@@ -103,6 +103,9 @@ pub fn health_view<T: ReadTables>(
     }
     if health.lacks_gateway {
         summary += "; none of its gateways is connected";
+    }
+    if let Some(oversize) = oversize::of_stable(tables, deployment, &health)? {
+        summary += &format!("; {oversize}");
     }
     let advice = if health.blames_release() { Some(Advice::of(tables, deployment)?) } else { None };
     let remedies = for_health(tables, deployment, &health)?;

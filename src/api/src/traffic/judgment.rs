@@ -385,14 +385,11 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
         .to_owned(),
         Evidence::Query { .. } => "look at the query's graph in Prometheus; correct the release, or else the gate".to_owned(),
         Evidence::Task { run, .. } => format!("read its whole output with `swell task logs {}`", (*run)?),
-        Evidence::NoneReached { .. } => format!(
-            "bring the targets back, and run `{}` again",
-            remedy::command(&Remedy::RollBack { deployment: rollout.deployment_id(), to: None })
-        ),
         Evidence::Converged { .. }
         | Evidence::Baked { .. }
         | Evidence::TooManyFailures { .. }
         | Evidence::NoneHealthy { .. }
+        | Evidence::NoneReached { .. }
         | Evidence::UnavailabilityExhausted { .. }
         | Evidence::Promoted { .. } => return None,
     })

@@ -326,8 +326,11 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
         Open::Known(RolloutState::RolledBack) => rolled_back_sentence(rollout),
         Open::Known(RolloutState::Failed) => {
             let direction = if rollout.purpose == Purpose::Rollback { "to" } else { "from" };
+            let confirmed = rollout.counts.healthy + rollout.counts.restored;
+            let reached_none = rollout.purpose == Purpose::Rollback && confirmed == 0;
+            let which = if reached_none { "no" } else { "not every" };
             format!(
-                "not every target of {environment} could be returned {direction} {release}; run `swell why {id}`"
+                "{which} target of {environment} could be returned {direction} {release}; run `swell why {id}`"
             )
         }
         Open::Known(RolloutState::Preempted) => {

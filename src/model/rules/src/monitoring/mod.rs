@@ -1,6 +1,7 @@
 //! What is wrong now, and who is told.
 //!
 //! - `health`: how a deployment is doing
+//! - `oversize`: a stable release that is too large to be sent
 //! - `failure_rise`: whether failures have risen above their usual rate
 //! - `failing_requests`: whether a deployment fails its users, and why
 //! - `condition`: the one list of what is wrong
@@ -12,4 +13,5 @@ pub mod failing_requests;
 pub mod failure_rise;
 pub mod health;
 pub mod notification;
+pub mod oversize;
 pub mod remedy;

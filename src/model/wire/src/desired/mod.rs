@@ -232,7 +232,7 @@ impl DesiredRelease {
     ///
     /// The deployment cannot be left out, because the agent would stop it. The stand-in names an
     /// artifact that does not exist instead, and has the size in `unpacked_size`. Agents of every
-    /// version report a failure of such a release, and keep running what they have.
+    /// version fail to get such a release, and keep running what they have.
     pub fn withheld(&self) -> Option<Oversize> {
         let is_stand_in = self.artifact == Digest::default() && self.services.is_empty();
         is_stand_in.then_some(Oversize { bytes: self.unpacked_size.0 })

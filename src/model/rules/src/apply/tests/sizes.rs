@@ -4,16 +4,17 @@
 use swell_pipeline_file::{PipelineFile, RELEASE_BYTES_MAX};
 use swell_records::{
     build::{AttemptEnd, Build, BuildAction, Phase},
-    fleet::Target,
+    fleet::{Target, observation::Progress},
     rejection::{InvalidValue, Rejection},
     release::{Release, release_key},
+    remedy::Step,
     rollout::{Evidence, FailureCause, Purpose, RolloutAction, Verdict},
     tables::key,
 };
 use swell_values::{ids::ReleaseId, testing::name, units::Millis};
 
 use super::waits::{decide_at, verdict};
-use crate::{testing::*, workload::assignment::desired};
+use crate::{monitoring::remedy::for_deployment, testing::*, workload::assignment::desired};
 
 fn too_large(mut file: PipelineFile) -> PipelineFile {
     let variables = &mut file.environment.entry(name("production")).or_default().env;
@@ -104,4 +105,15 @@ fn running_rollout_of_a_release_that_is_too_large_sends_a_stand_in_and_fails_at_
         panic!("{next:?}")
     };
     assert_eq!(*cause, Some(FailureCause::TooLarge(oversize)));
+}
+
+#[test]
+fn stable_release_that_is_too_large_has_a_remedy_while_an_old_agent_keeps_fetching() {
+    let (mut world, file) = World::with_fleet(1, FILE);
+    let release = world.deployed(1, &file);
+    inflate(&mut world, &release);
+    world.report(0, Some(&release), Progress::Fetching, true);
+
+    let remedies = for_deployment(&world.tables, &world.deployment()).unwrap();
+    assert_eq!(remedies, [Step::ShrinkRelease.into()]);
 }

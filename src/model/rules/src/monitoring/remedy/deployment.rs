@@ -5,7 +5,7 @@ use swell_records::{
     domain::Maintenance,
     fleet::connected,
     pipeline::Pipeline,
-    remedy::Remedy,
+    remedy::{Remedy, Step},
     rollout::{BlockReason, Deployment, Evidence, PauseReason, Rollout, RolloutHead, WaitReason},
     tables::{ReadTables, TablesError, key},
 };
@@ -14,7 +14,7 @@ use swell_values::ids::{DeploymentId, RolloutId};
 use super::{running, starting, waits};
 use crate::{
     artifact::release::default::default_release,
-    monitoring::health::DeploymentHealth,
+    monitoring::{health::DeploymentHealth, oversize},
     rollout::decide::{Conditions, next},
     workload::accessory::{compare, defining_release},
 };
@@ -125,6 +125,9 @@ fn for_running<T: ReadTables>(
     deployment: &Deployment,
     health: &DeploymentHealth,
 ) -> Result<Vec<Remedy>, TablesError> {
+    if oversize::of_stable(tables, deployment, health)?.is_some() {
+        return Ok(vec![Step::ShrinkRelease.into()]);
+    }
     let is_broken = health.state().is_broken();
     let causes = if is_broken { for_causes(tables, deployment, health)? } else { Vec::new() };
     Ok(joined(causes, running::for_releases(tables, deployment, health)?))

@@ -194,12 +194,18 @@ fn start<T: ReadTables>(
     // failed by its own fault. After that a person has to push another one.
     let newer = newer_release(tables, deployment, known.as_ref())?;
     let mut failed = None;
+    let mut is_too_large = false;
     for source in known.into_iter().chain(newer) {
         let obstacles = for_unplaced_accessory(tables, deployment, &source)?;
         if !obstacles.is_empty() {
             return Ok(obstacles);
         }
 
+        is_too_large = !deployment.pipeline.is_accessory()
+            && source.file.check_size_in(&deployment.environment).is_err();
+        if is_too_large {
+            continue;
+        }
         let again = start_from(tables, deployment, &source)?;
         match last_try(tables, deployment, &source)? {
             Some(rollout) => match after_try(tables, deployment, &rollout, again)? {
@@ -211,6 +217,7 @@ fn start<T: ReadTables>(
         }
     }
     Ok(match failed {
+        _ if is_too_large => vec![Step::ShrinkRelease.into()],
         Some(rollout) => vec![Step::PushFix.into(), Look::Why(Subject::Rollout(rollout)).into()],
         None => vec![Step::PushNewest.into()],
     })
