@@ -49,6 +49,10 @@ fn launch(site: &Site) {
     swell(site, "pipeline create shop --repo shop");
     swell(site, &format!("artifact push shop out --file=out/swell.toml --commit={:040x}", 1));
     swell(site, "deploy shop --env production");
+
+    // The leader takes seconds to record that the directories exist. A rollout does so at once.
+    swell(site, "accessory apply shop+db --force");
+    swell(site, "deploy shop --env production");
     site.wait_until("the site serves", |_| rows(site, "/").is_some());
 }
 
@@ -94,16 +98,23 @@ fn first_hints_bring_the_site_back_with_its_rows() {
         text(&client.swell(&["why", "shop+db"]).stdout).contains("no target has run it since")
     });
 
-    let advice = first_command(&swell(&site, "status"));
-    assert_eq!(first_command(&swell(&site, "why shop+db")), advice);
+    let advice = first_command(&swell(&site, "why shop+db"));
+    site.wait_until("the status agrees", |client| first_command(&client.ok(&["status"])) == advice);
+    let refusal = text(&site.swell(&["deploy", "shop", "--env", "production"]).stderr);
+    assert_eq!(first_command(&refusal), advice, "{refusal}");
 
     let mut followed = Vec::new();
     while let Some(command) = first_command(&swell(&site, "status")) {
         assert!(followed.len() < HINTS_MAX, "the hints lead in a circle: {followed:?}");
         assert!(!command.contains("empty"), "{command}");
         swell(&site, &command);
+        // The list of conditions may be a moment old.
+        site.wait_until("the status has moved on", |client| {
+            first_command(&client.ok(&["status"])).as_ref() != Some(&command)
+        });
         followed.push(command);
     }
+    assert_eq!(followed[0], "accessory apply shop+db --env production");
     site.wait_until("the site serves", |_| rows(&site, "/").is_some());
     assert_eq!(rows(&site, "/").unwrap(), "xx xx");
 }
