@@ -38,8 +38,8 @@ pub enum AccessoryRejection {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         deploy: Option<(EnvironmentName, ReleaseId)>,
     },
-    #[error("the accessory {0} has not run since the restore, and only a person starts it")]
-    Stopped(DeploymentId),
+    #[error("the accessory {accessory} has not run since the restore, and only a person starts it")]
+    Stopped { accessory: DeploymentId, release: ReleaseId },
     #[error("{accessory} would start without data, {doubt}")]
     StartsEmpty { accessory: DeploymentId, release: ReleaseId, doubt: DataDoubt },
     #[error("a service of this release has the name of the running accessory {0}")]
@@ -68,7 +68,7 @@ impl AccessoryRejection {
             Self::Undefined { .. } => "undefined",
             Self::Unchanged(_) => "accessory_unchanged",
             Self::NotStarted { .. } => "accessory_failed",
-            Self::Stopped(_) => "accessory_stopped",
+            Self::Stopped { .. } => "accessory_stopped",
             Self::StartsEmpty { .. } => "accessory_empty",
             Self::NameInUse(_) | Self::NoPipeline(_) => "accessory_name",
         }

@@ -128,7 +128,7 @@ impl History {
             self.person(create_pipeline(&pipeline, 1))?;
             self.releases.insert(pipeline.clone(), Vec::new());
 
-            let text = "service.web.command = ['web']\ndeploy.production.strategy = 'rolling'";
+            let text = "service.jobs.command = ['jobs']\ndeploy.production.strategy = 'rolling'";
             let mut file = PipelineFile::parse(text).unwrap();
             for service in file.service.values_mut() {
                 let variables = (0..kibibytes / 20).map(|number| format!("LARGE_{number}"));

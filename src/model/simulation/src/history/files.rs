@@ -146,7 +146,7 @@ impl History {
 
     /// A number of instances for a service with data.
     pub fn draw_count_with_data(&mut self) -> u32 {
-        if self.data_grows && !self.is_settling { 1 + self.random.below(3) as u32 } else { 1 }
+        if self.data_grows { 1 + self.random.below(3) as u32 } else { 1 }
     }
 
     fn data_section(&mut self) -> String {
@@ -156,7 +156,7 @@ impl History {
         if self.random.chance(20) && !self.is_settling {
             writeln!(text, "select.disk = '{}'", DISKS[self.random.below(2)]).unwrap();
         }
-        if !self.data_grows || self.random.chance(65) {
+        if !self.data_grows || !self.is_settling && self.random.chance(65) {
             writeln!(text, "instances = {}", self.draw_count_with_data()).unwrap();
         }
         text

@@ -125,7 +125,14 @@ impl History {
         let Some(action) = action(&self.world.tables, &remedy, refused).unwrap() else {
             return Ok(false);
         };
-        self.check_keeps_data(&action)?;
+        match self.data_given_up_by(&action) {
+            // That deployment has remedies of its own, and its turn will come.
+            Some(other) if other.owner() != deployment.owner() => return Ok(true),
+            Some(own) => {
+                return Err(format!("22: a remedy starts {own} empty, although its data exists"));
+            }
+            None => {}
+        }
         self.insist(deployment, action, refusals)?;
         Ok(true)
     }
@@ -199,8 +206,8 @@ impl History {
         spare.map(|agent| agent.name.clone())
     }
 
-    /// No remedy makes a person accept an empty database while the full one exists (O4).
-    fn check_keeps_data(&self, action: &Action) -> Step {
+    /// The deployment for which `action` accepts an empty database while the full one exists (O4).
+    fn data_given_up_by(&self, action: &Action) -> Option<DeploymentId> {
         let emptied = match action.plain() {
             Action::Placement(PlacementAction::Move(request))
                 if request.data == MovedData::Empty =>
@@ -217,15 +224,12 @@ impl History {
             {
                 DeploymentId::new(&release.pipeline, environment)
             }
-            _ => return Ok(()),
+            _ => return None,
         };
 
         // With several instances, one may have lost its data while another has its own.
         let has_one_home = emptied.pipeline.is_accessory() || !self.data_grows;
-        if has_one_home && self.has_copy(&emptied) {
-            return Err(format!("22: a remedy starts {emptied} empty, although its data exists"));
-        }
-        Ok(())
+        if has_one_home && self.has_copy(&emptied) { Some(emptied) } else { None }
     }
 
     fn take_step(
@@ -248,6 +252,7 @@ impl History {
             | Outside::PushChange
             | Outside::DeclareData
             | Outside::LimitQuery => self.push_fix(deployment, refusals),
+            Outside::SeparateTargets => self.end_protection().map(|()| true),
             Outside::AskForApproval(rollout) => self.approve(*rollout).map(|()| true),
             _ => Ok(false),
         }
@@ -303,18 +308,19 @@ impl History {
         self.agents.push(agent);
         self.reconnect(place)?;
         if self.agents[place].session.is_none() {
-            // Every machine with these labels would belong to a protected environment and to
-            // another. No machine can satisfy both, so the administrator ends the protection.
-            let protection = Protection::default();
-            let why = Some("it cannot have targets".to_owned());
-            self.person(ProtectionAction::Protect {
-                environment: name("production"),
-                protection,
-                why,
-            })?;
+            self.end_protection()?;
             self.reconnect(place)?;
         }
         Ok(self.agents[place].session.is_some())
+    }
+
+    /// The selectors of a history can make a protected environment share every possible target with
+    /// another. No machine can satisfy both, so the administrator ends the protection.
+    fn end_protection(&mut self) -> Step {
+        let protection = Protection::default();
+        let why = Some("it cannot have targets".to_owned());
+        let environment = name("production");
+        self.person(ProtectionAction::Protect { environment, protection, why }).map(drop)
     }
 
     /// Builds a release that works, and deploys it.

@@ -309,6 +309,9 @@ impl Checks {
                         (Some(_), Some(stable)) => {
                             self.said_healthy(&rollout.environment, stable, target)
                         }
+                        (Some(said), None) if kept(history, rollout, target).is_some() => {
+                            said.release == kept(history, rollout, target)
+                        }
                         (Some(said), None) => {
                             said.release.is_none() && said.progress == Progress::Stopped
                         }
@@ -321,7 +324,8 @@ impl Checks {
                     }
 
                     let runs = runs(history, rollout, target)
-                        .filter(|runs| Some(runs) != rollout.stable.as_ref());
+                        .filter(|runs| Some(runs) != rollout.stable.as_ref())
+                        .filter(|runs| Some(runs) != kept(history, rollout, target).as_ref());
                     if let Some(runs) = runs
                         && !rollout.sets.left_out.contains(target)
                     {
@@ -420,6 +424,13 @@ fn steps_passed_their_checks(rollout: &Rollout) -> Check {
 fn stable_on_record(history: &History, rollout: &Rollout) -> Option<ReleaseId> {
     let deployment = Deployment::load(&history.world.tables, &rollout.deployment_id()).unwrap();
     rollout.stable.clone().or(deployment.as_recorded().stable)
+}
+
+/// The release from before a restore to which `target` returns, if the first deploy fails.
+fn kept(history: &History, rollout: &Rollout, target: u32) -> Option<ReleaseId> {
+    let agent = history.agents.iter().find(|agent| agent.target == Some(target))?;
+    let kept = agent.desired.as_ref()?.kept_release(&rollout.deployment_id())?;
+    Some(kept.release.clone())
 }
 
 /// The release that the agent of `target` follows, regardless of its reports. `None` if the agent

@@ -124,7 +124,13 @@ pub(super) fn accessory(rejection: &AccessoryRejection) -> Vec<Remedy> {
         NotStarted { rollout, deploy: None, .. } => {
             remedies![Look::Why(Subject::Rollout(*rollout))]
         }
-        Stopped(accessory) => remedies![Remedy::start(accessory, Consent::default())],
+        // The application may have no deployed release that could define the accessory.
+        Stopped { accessory, release } => remedies![Remedy::ApplyAccessory {
+            accessory: accessory.clone(),
+            release: Some(release.clone()),
+            force: false,
+            consent: Consent::default(),
+        }],
         // A deploy meets this too, and has no option that helps.
         StartsEmpty { accessory, release, .. } => remedies![Remedy::ApplyAccessory {
             accessory: accessory.clone(),

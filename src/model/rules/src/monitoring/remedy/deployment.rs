@@ -3,7 +3,7 @@
 
 use swell_records::{
     domain::Maintenance,
-    fleet::connected,
+    fleet::{connected, lost_of, members},
     pipeline::Pipeline,
     remedy::{Remedy, Step},
     rollout::{BlockReason, Deployment, Evidence, PauseReason, Rollout, RolloutHead, WaitReason},
@@ -11,7 +11,11 @@ use swell_records::{
 };
 use swell_values::ids::{DeploymentId, RolloutId};
 
-use super::{running, starting, waits};
+use super::{
+    running, starting,
+    targets::{away, first_of},
+    waits,
+};
 use crate::{
     artifact::release::default::default_release,
     monitoring::{health::DeploymentHealth, oversize},
@@ -96,6 +100,14 @@ pub fn for_wait<T: ReadTables>(
             if Maintenance::of(tables, &rollout.deployment_id())?.is_some() =>
         {
             Ok(vec![Remedy::EndMaintenance(rollout.deployment_id()), Remedy::Abort(rollout.id)])
+        }
+        WaitReason::NoTargetsConnected { .. } => {
+            // A target that is gone for good would hold up the next try too.
+            let members = members(tables, &rollout.environment)?;
+            let lost = first_of(tables, &lost_of(tables, &rollout.wave_targets(&members))?)?;
+            let own = waits::remedies(rollout, wait);
+            let Some(lost) = lost else { return Ok(own) };
+            Ok(joined(away(lost.info.name, true), own))
         }
         _ => {
             let own = waits::remedies(rollout, wait);

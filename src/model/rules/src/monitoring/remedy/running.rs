@@ -7,8 +7,9 @@ use roaring::RoaringBitmap;
 use swell_records::{
     cluster::Cluster,
     fleet::{
-        Environment, Target, cordoned_of, lost_of,
+        Environment, Target, TargetByName, cordoned_of, is_member, lost_of,
         observation::{Observation, observation_key},
+        observed::running_on,
     },
     health::TargetHealth,
     placement::{Absence, Shortfall},
@@ -16,7 +17,7 @@ use swell_records::{
     rollout::{Deployment, Purpose, Rollout, RolloutState, default_goal, irreversible_since},
     tables::{ReadTables, TablesError, key},
 };
-use swell_values::ids::{EnvironmentName, ReleaseId, ServiceName};
+use swell_values::ids::{EnvironmentName, ReleaseId, ServiceName, TargetName};
 
 use super::targets::{away, first_of, move_data};
 use crate::{
@@ -105,11 +106,31 @@ pub(super) fn for_shortfall<T: ReadTables>(
             vec![Remedy::Uncordon(target.clone())]
         }
         Shortfall::DataAway { target, absence: Absence::NotSelected } => {
-            vec![Remedy::Label { target: target.clone(), labels }]
+            let label = Remedy::Label { target: target.clone(), labels };
+            if !serves_another_environment(tables, target, environment)? {
+                return Ok(vec![label]);
+            }
+            // Other labels could take the target from what it runs now, so the data moves first.
+            let mut remedies = move_data(tables, deployment, service, None)?;
+            remedies.insert(1, label);
+            remedies
         }
         Shortfall::DataAway { target, absence: Absence::Lost } => away(target.clone(), true),
         Shortfall::DataRemoved => move_data(tables, deployment, service, None)?,
     })
+}
+
+fn serves_another_environment<T: ReadTables>(
+    tables: &T,
+    name: &TargetName,
+    environment: &EnvironmentName,
+) -> Result<bool, TablesError> {
+    let Some(TargetByName { index, .. }) = tables.get(&key(name.as_str()))? else {
+        return Ok(false);
+    };
+    let running = running_on(tables, index)?;
+    Ok(!is_member(tables, environment, index)?
+        && running.iter().any(|other| other.environment != *environment))
 }
 
 /// The labels that a target needs to be in `environment`, together with those of `select`.

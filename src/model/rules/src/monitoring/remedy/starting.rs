@@ -326,7 +326,10 @@ fn after_refusal<T: ReadTables>(
     again: Remedy,
 ) -> Result<Option<Vec<Remedy>>, TablesError> {
     let Rejection::Accessory(refusal) = rejection else {
-        let obstacles = for_unplaced(tables, deployment, release)?;
+        let obstacles = match rejection {
+            Rejection::Restore(_) => for_doubted_accessory(tables, deployment, release)?,
+            _ => for_unplaced(tables, deployment, release)?,
+        };
         return Ok(Some(if obstacles.is_empty() { vec![again] } else { obstacles }));
     };
     match &**refusal {
@@ -347,6 +350,25 @@ fn after_refusal<T: ReadTables>(
         }
         _ => Ok(Some(vec![again])),
     }
+}
+
+/// The command that starts an accessory of `release`, which a restored cluster would not start by
+/// itself. Unlike a deploy, that command can answer the questions about its data.
+fn for_doubted_accessory<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    release: &ReleaseId,
+) -> Result<Vec<Remedy>, TablesError> {
+    let Some(source) = self::release(tables, Some(release))? else { return Ok(Vec::new()) };
+    for name in source.file.accessory.keys() {
+        let Ok(pipeline) = deployment.pipeline.with_accessory(name) else { continue };
+        let id = DeploymentId::new(&pipeline, &deployment.environment);
+        let accessory = Deployment::load(tables, &id)?;
+        if accessory.stable.is_none() && accessory.open_rollouts().next().is_none() {
+            return Ok(vec![start_from(tables, &accessory, &source)?]);
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// Like [`for_unplaced`], for an accessory of `source` whose last start was canceled.

@@ -48,7 +48,7 @@ pub(crate) fn of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Rea
             check_untried(&accessory, rollout)?;
             missing.push(name.clone());
         } else if awaited.is_none() && must_wait(tables, rollout, &release, &accessory)? {
-            check_starts(tables, &accessory)?;
+            check_starts(tables, &accessory, &release)?;
             let rollout = accessory.open_rollouts().next();
             awaited = Some(BlockReason::Accessory { accessory: accessory.pipeline, rollout });
         }
@@ -70,14 +70,19 @@ pub(crate) fn check_request<T: ReadTables>(
     release: &Release,
 ) -> Result<(), RuleError> {
     for name in release.file.accessory.keys() {
-        check_starts(tables, &deployment_of(tables, owner, name)?)?;
+        check_starts(tables, &deployment_of(tables, owner, name)?, release)?;
     }
     Ok(())
 }
 
-fn check_starts<T: ReadTables>(tables: &T, accessory: &Deployment) -> Result<(), RuleError> {
+fn check_starts<T: ReadTables>(
+    tables: &T,
+    accessory: &Deployment,
+    release: &Release,
+) -> Result<(), RuleError> {
     if accessory.open_rollouts().next().is_none() && is_left_stopped(tables, accessory)? {
-        return Err(AccessoryRejection::Stopped(accessory.id()).into());
+        let release = release.id.clone();
+        return Err(AccessoryRejection::Stopped { accessory: accessory.id(), release }.into());
     }
     Ok(())
 }
