@@ -227,5 +227,6 @@ fn backup_leads_back_to_the_previous_version_without_a_failed_request() {
     });
     assert_eq!(users.stop().failures, [""; 0]);
 
-    site.deploy(2);
+    // A restore skips the numbers that the lost releases may have had.
+    site.deploy(1001);
 }
