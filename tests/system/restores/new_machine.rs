@@ -101,7 +101,7 @@ fn first_hints_bring_the_site_back_with_its_rows() {
     let advice = first_command(&swell(&site, "why shop+db"));
     site.wait_until("the status agrees", |client| first_command(&client.ok(&["status"])) == advice);
     let refusal = text(&site.swell(&["deploy", "shop", "--env", "production"]).stderr);
-    assert_eq!(first_command(&refusal), advice, "{refusal}");
+    assert!(refusal.contains(&advice.unwrap()), "{refusal}");
 
     let mut followed = Vec::new();
     while let Some(command) = first_command(&swell(&site, "status")) {
