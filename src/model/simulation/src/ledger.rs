@@ -121,7 +121,7 @@ impl Ledger {
             let desired = agent.desired.as_ref().and_then(|it| it.release_of(&request.deployment));
             let is_assigned = desired.is_some_and(|it| it.services.contains_key(&request.service));
             if !is_bound && (homes.present.remove(&agent.number) || is_assigned) {
-                homes.former.insert(agent.number, index);
+                homes.former.entry(agent.number).or_insert(index);
             }
         }
     }
@@ -191,9 +191,14 @@ impl Ledger {
                 let mut bindings = placement.data.values().filter_map(|data| data.on(target));
                 bindings.any(|binding| !binding.existing.is_empty())
             };
-            // Each copy that still runs becomes a home again when its instance restarts.
-            let runs = |agent: &&Agent| agent.instances_of(id).iter().any(|one| one.has_data);
-            homes.excused += agents.iter().filter(runs).count().saturating_sub(1);
+            // Each old copy, and each that is still assigned, becomes a home again when its instance restarts.
+            let runs = |agent: &&Agent| {
+                let desired = agent.desired.as_ref().and_then(|it| it.release_of(id));
+                let mut services = desired.into_iter().flat_map(|it| it.services.values());
+                services.any(|service| !service.settings.data.is_empty())
+            };
+            homes.excused +=
+                agents.iter().filter(runs).count().saturating_sub(1) + homes.former.len();
             homes.present.retain(|number| is_known(&agents[*number as usize]));
             homes.former.clear();
         }

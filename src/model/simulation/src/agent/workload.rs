@@ -219,16 +219,19 @@ impl Workload {
         }
     }
 
-    /// Stops the instances that hang, so that they are started again.
-    pub(super) fn heal(&mut self) {
+    /// Stops the instances that hang, so that they are started again. Returns whether any did.
+    pub fn heal(&mut self) -> bool {
+        let mut has_healed = false;
         for hung in self.instances.iter_mut().filter(|one| one.process == Process::Hung) {
             hung.process = Process::Down;
+            has_healed = true;
         }
+        has_healed
     }
 
     fn begin(&mut self) {
         let Some(desired) = self.desired.clone() else {
-            self.dismiss_all(|instance| instance.role == Role::Current);
+            self.dismiss_all(|instance| !instance.is_leaving());
             self.switched_to = None;
             self.progress =
                 if self.instances.is_empty() { Progress::Stopped } else { Progress::Stopping };
@@ -672,11 +675,11 @@ impl Workload {
 
 /// The parts of an assignment whose change makes the agent start or stop instances: the release,
 /// and the count and the binding of each service.
-fn counts(desired: &DesiredRelease) -> (&ReleaseId, Vec<(&ServiceName, u32, Option<u64>)>) {
+fn counts(desired: &DesiredRelease) -> impl PartialEq {
     let services = desired.services.iter().map(|(name, service)| {
         (name, service.count, service.data.as_ref().map(|data| data.binding))
     });
-    (&desired.release, services.collect())
+    (&desired.release, Vec::from_iter(services))
 }
 
 /// A port for a further instance of `service`. Each instance has room for one predecessor.

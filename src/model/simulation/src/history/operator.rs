@@ -20,6 +20,7 @@ use swell_records::{
     task::Decision,
 };
 use swell_rules::{
+    apply::dry_run,
     monitoring::remedy::{action, for_deployment},
     rollout::planning::check_plannable,
 };
@@ -30,7 +31,10 @@ use swell_values::{
 };
 
 use super::{History, Step, settings::set_secret};
-use crate::{agent::Agent, state};
+use crate::{
+    agent::{Agent, Workload},
+    state,
+};
 
 /// The most remedies that one deployment may need. A history can pile up many troubles: a freeze,
 /// a lost target, a failed migration and a restore each take a step or two.
@@ -84,7 +88,9 @@ impl History {
         let health = state::health(&self.world.tables, deployment);
         if deployment.is_detached() || deployment.stable.is_some() && health != HealthState::Healthy
         {
-            return Err(format!("22: {id} is {health:?}, and has no remedy"));
+            let Deployment { retained, placement, fence, .. } = deployment;
+            let facts = format!("{retained:?} {fence:?} {:?}", placement.services);
+            return Err(format!("22: {id} is {health:?}, and has no remedy: {facts}"));
         }
         Ok(())
     }
@@ -125,6 +131,12 @@ impl History {
         let Some(action) = action(&self.world.tables, &remedy, refused).unwrap() else {
             return Ok(false);
         };
+        if matches!(remedy, Remedy::Drain { .. })
+            && dry_run(&self.world.tables, action.clone(), Principal::system("test"), None).is_err()
+        {
+            // Nobody takes another service down to be rid of one bad target.
+            return Ok(false);
+        }
         match self.data_given_up_by(&action) {
             // That deployment has remedies of its own, and its turn will come.
             Some(other) if other.owner() != deployment.owner() => return Ok(true),
@@ -142,12 +154,22 @@ impl History {
         let Some(rejection) = self.submit(&action)? else { return Ok(()) };
         self.note("remedy refused with another");
         let remedies = rejection.remedies();
-        if refusals < REFUSALS_MAX
-            && self.follow_first(deployment, &remedies, Some(&action), refusals + 1)?.is_some()
-        {
-            return Ok(());
+        let mut followed = None;
+        if refusals < REFUSALS_MAX {
+            followed = self.follow_first(deployment, &remedies, Some(&action), refusals + 1)?;
         }
-        Err(format!("22: a remedy of {deployment} is refused: {rejection}; then {remedies:?}"))
+
+        match followed {
+            // The release had to pass through another environment first.
+            Some(Remedy::Deploy { deployment: other, .. }) if other != *deployment => {
+                self.come_to_rest()?;
+                self.submit(&action).map(drop)
+            }
+            Some(_) => Ok(()),
+            None => {
+                Err(format!("22: a remedy of {deployment} is refused: {rejection}; {remedies:?}"))
+            }
+        }
     }
 
     /// Sends a command through the API, which refuses a rollout that cannot be planned. Returns the
@@ -252,6 +274,11 @@ impl History {
             | Outside::PushChange
             | Outside::DeclareData
             | Outside::LimitQuery => self.push_fix(deployment, refusals),
+            Outside::RepairTarget(name) => {
+                let agent = self.agents.iter_mut().find(|agent| agent.name == *name);
+                let workload = agent.and_then(|agent| agent.workloads.get_mut(deployment));
+                Ok(workload.is_some_and(Workload::heal))
+            }
             Outside::SeparateTargets => self.end_protection().map(|()| true),
             Outside::AskForApproval(rollout) => self.approve(*rollout).map(|()| true),
             _ => Ok(false),

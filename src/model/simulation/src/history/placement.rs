@@ -5,7 +5,6 @@ use swell_records::{
     command::Action,
     fleet::{EnvironmentAction, FleetAction},
     placement::{DataMove, MovedData, PlacementAction},
-    restore::Consent,
     rollout::{Deployment, RolloutAction},
 };
 use swell_values::{
@@ -134,7 +133,7 @@ impl History {
                     accessory: name("db"),
                     release: if self.random.chance(30) { release } else { None },
                     force: self.random.chance(30),
-                    consent: self.draw_consent().unwrap_or(Consent::default()),
+                    consent: self.draw_consent().unwrap_or_default(),
                     why: None,
                 };
                 self.attempt("accessory applied", RolloutAction::ApplyAccessory(Box::new(request)))

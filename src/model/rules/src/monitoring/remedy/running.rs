@@ -67,10 +67,12 @@ fn left_out_carrier<T: ReadTables>(
     health: &DeploymentHealth,
 ) -> Result<Option<Target>, TablesError> {
     let mut carriers = RoaringBitmap::new();
-    for entry in &deployment.placement.services {
-        if health.services.get(&entry.service).is_some_and(|it| it.serving < it.wanted) {
-            carriers |= entry.placed.targets();
-        }
+    for (name, _) in health.services.iter().filter(|(_, it)| it.serving < it.wanted) {
+        // A service without an entry runs on every target.
+        carriers |= match deployment.placement.entries(name).next() {
+            Some(entry) => entry.placed.targets(),
+            None => retained(deployment),
+        };
     }
     first_of(tables, &cordoned_of(tables, &(carriers & retained(deployment)))?)
 }
@@ -89,8 +91,12 @@ pub(super) fn for_shortfall<T: ReadTables>(
     let entries = || deployment.placement.entries(service);
     let entry = entries().find(|it| it.shortfall.as_ref() == Some(shortfall)).or(entries().next());
     let select = entry.map(|entry| entry.demand.select.clone()).unwrap_or_default();
-    let labels = wanted_labels(tables, environment, select)?;
-    let add_target = Remedy::from(Step::AddTarget(environment.clone()));
+    let labels = wanted_labels(tables, environment, select.clone())?;
+    let add_target = Remedy::from(if select.is_empty() {
+        Step::AddTarget(environment.clone())
+    } else {
+        Step::AddSelectedTarget { environment: environment.clone(), select }
+    });
 
     Ok(match shortfall {
         Shortfall::NoTarget { .. } => {
@@ -112,7 +118,8 @@ pub(super) fn for_shortfall<T: ReadTables>(
             }
             // Other labels could take the target from what it runs now, so the data moves first.
             let mut remedies = move_data(tables, deployment, service, None)?;
-            remedies.insert(1, label);
+            let can_move = matches!(remedies.first(), Some(Remedy::MoveData { .. }));
+            remedies.insert(usize::from(can_move), label);
             remedies
         }
         Shortfall::DataAway { target, absence: Absence::Lost } => away(target.clone(), true),

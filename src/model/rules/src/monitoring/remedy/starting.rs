@@ -5,12 +5,15 @@ use swell_records::{
     accessory::AccessoryRejection,
     fleet::{TargetByName, cordoned_of, members},
     pipeline::Pipeline,
+    placement::PlacementRejection,
+    protection::ProtectionRejection,
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
     remedy::{Look, Manage, Remedy, Step},
     restore::{Consent, RestoreRejection},
     rollout::{
-        Deployment, EndReason, RollbackReason, Rollout, RolloutHead, RolloutState, accessories_of,
+        Deployment, EndReason, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState,
+        accessories_of,
     },
     tables::{ReadTables, TablesError, key},
 };
@@ -27,6 +30,7 @@ use crate::{
     artifact::release::default::default_release,
     control_plane::detachment::{Comparison, Difference, data::check_data_located},
     rollout::blame::targets_to_blame,
+    rollout::planning::check_plannable,
     workload::accessory::{awaits_owner, defining_release},
     workload::placement::place,
 };
@@ -83,10 +87,11 @@ fn before_start<T: ReadTables>(
                 let join = Step::JoinAgain(targets.names[0].clone());
                 return Ok(vec![join.into(), Remedy::start(&deployment.id(), Consent::default())]);
             }
-            Difference::Outside(targets) if !targets.names.is_empty() => {
-                if has_data(deployment) && !comparison.lacks_environment {
-                    return bring_into_environment(tables, deployment, &targets.names[0]);
-                }
+            Difference::Outside(targets)
+                if has_data(deployment) && !comparison.lacks_environment =>
+            {
+                let Some(name) = targets.names.first() else { continue };
+                return bring_into_environment(tables, deployment, name);
             }
             Difference::Data { service, reported, .. } => {
                 let mut remedies =
@@ -196,7 +201,10 @@ fn start<T: ReadTables>(
     let mut failed = None;
     let mut is_too_large = false;
     for source in known.into_iter().chain(newer) {
-        let obstacles = for_unplaced_accessory(tables, deployment, &source)?;
+        let mut obstacles = for_unplaced_accessory(tables, deployment, &source)?;
+        if obstacles.is_empty() && !deployment.pipeline.is_accessory() {
+            obstacles = for_refused_plan(tables, deployment, &source.id)?;
+        }
         if !obstacles.is_empty() {
             return Ok(obstacles);
         }
@@ -371,6 +379,34 @@ fn for_doubted_accessory<T: ReadTables>(
     Ok(Vec::new())
 }
 
+/// The remedies if a deploy of `release` would be refused, and the refusal itself cannot know the
+/// way on. Empty otherwise.
+fn for_refused_plan<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    release: &ReleaseId,
+) -> Result<Vec<Remedy>, TablesError> {
+    let rejection = match check_plannable(tables, &deployment.environment, release, Purpose::Deploy)
+    {
+        Ok(()) => return Ok(Vec::new()),
+        Err(RuleError::Tables(error)) => return Err(error),
+        Err(RuleError::Rejected(rejection)) => rejection,
+    };
+    match rejection {
+        Rejection::Protection(ProtectionRejection::NotPromoted { from, .. }) => {
+            // Taking that environment back to an older release would only move the trouble there.
+            let there = Deployment::load(tables, &DeploymentId::new(&deployment.pipeline, &from))?;
+            let is_ahead = there.stable.is_some_and(|stable| stable > *release);
+            let deploy = Remedy::DeployFrom { deployment: deployment.id(), from };
+            Ok(if is_ahead { vec![deploy] } else { Vec::new() })
+        }
+        Rejection::Placement(refusal) if matches!(*refusal, PlacementRejection::KeepsAbsent(_)) => {
+            for_unplaced(tables, deployment, release)
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
 /// Like [`for_unplaced`], for an accessory of `source` whose last start was canceled.
 fn for_unplaced_accessory<T: ReadTables>(
     tables: &T,
@@ -403,7 +439,7 @@ fn for_unplaced<T: ReadTables>(
     for entry in &placed.placement.services {
         let targets = entry.placed.targets();
         if let Some(shortfall) = &entry.shortfall
-            && targets.is_empty()
+            && (targets.is_empty() || entry.demand.has_data)
         {
             return for_shortfall(tables, &placed, &entry.service, shortfall);
         }
