@@ -36,6 +36,7 @@ pub const HAPPENINGS: &[&str] = &[
     "command retried",
     "data moved",
     "deployment attached",
+    "environment cut off",
     "environment frozen",
     "fenced attempt spoke",
     "flag changed",

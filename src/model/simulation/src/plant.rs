@@ -166,9 +166,10 @@ impl Plant {
         matches!(self, Plant::Removed(Availability | RollbackAvailability | EveryTargetReverted))
     }
 
-    /// Whether the bug shows only where traffic is split.
-    pub fn needs_a_split(self) -> bool {
-        self == Plant::UncheckedStep || ["14:", "15:", "watch:"].contains(&self.notice())
+    /// Whether the bug shows only where one release replaces another.
+    pub fn needs_a_stable_release(self) -> bool {
+        matches!(self, Plant::UncheckedStep | Plant::EagerGateway)
+            || ["14:", "15:", "18:", "watch:"].contains(&self.notice())
     }
 
     /// The prefix of the failure message that detects the bug. It is the number of the invariant,

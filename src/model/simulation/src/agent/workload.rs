@@ -240,7 +240,7 @@ impl Workload {
 
         self.dismiss_surplus(&desired);
         let missing = self.missing(&desired);
-        if self.switched_to.as_ref() != Some(&desired.release) {
+        if !self.is_switched_to(&desired) {
             self.progress = Progress::Fetching;
         } else if missing.new.is_empty() && missing.returning.is_empty() {
             self.switch(&desired);
@@ -271,7 +271,7 @@ impl Workload {
                     self.to(Progress::Starting);
                 }
             }
-            Progress::Starting if self.has_down(&desired) && host.random.chance(60) => {}
+            Progress::Starting if self.is_switched_to(&desired) && host.random.chance(60) => {}
             Progress::Starting => self.start(&desired, host),
             Progress::Healthy if host.faults && host.random.chance(2) => self.break_one(host),
             Progress::Unhealthy if host.random.chance(40) => self.start(&desired, host),
@@ -318,7 +318,7 @@ impl Workload {
             || !started.is_empty() && host.unlucky
             || has_conflict
         {
-            let is_switched = self.switched_to.as_ref() == Some(&desired.release);
+            let is_switched = self.is_switched_to(desired);
             return self.to(if is_switched { Progress::Unhealthy } else { Progress::Failed });
         }
 
@@ -384,9 +384,8 @@ impl Workload {
         }
     }
 
-    fn has_down(&self, desired: &DesiredRelease) -> bool {
-        let mut current = self.instances.iter().filter(|instance| instance.role == Role::Current);
-        current.any(|instance| instance.is_of(desired) && !instance.is_up())
+    fn is_switched_to(&self, desired: &DesiredRelease) -> bool {
+        self.switched_to.as_ref() == Some(&desired.release)
     }
 
     fn missing(&self, desired: &DesiredRelease) -> Missing {

@@ -90,7 +90,7 @@ impl History {
     }
 
     /// Invariant 21: a rollback can be the change that breaks a deployment, as when it brings back
-    /// an old password (O2). One command must then lead back to the release that worked.
+    /// an old password. One command must then lead back to the release that worked.
     fn come_back_from_a_bad_rollback(&mut self) -> Step {
         let mut healthy = self.healthy_deployments();
         healthy.retain(|it| !it.pipeline.is_accessory() && it.former(it.stable.as_ref()).is_some());
@@ -120,7 +120,7 @@ impl History {
     }
 
     /// Deploys releases that each fit into a frame and together do not, and tries one that is too
-    /// large by itself (S1). The agents' sessions check that every desired state arrives.
+    /// large by itself. The agents' sessions check that every desired state arrives.
     fn crowd_the_targets(&mut self) -> Step {
         self.note("targets crowded");
         for (place, kibibytes) in [1500, 1500, 1500, 5000].into_iter().enumerate() {

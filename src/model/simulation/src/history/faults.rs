@@ -2,6 +2,7 @@
 //! replaced, and outages of all servers.
 
 use swell_records::fleet::{FleetAction, TARGET_GRACE};
+use swell_values::ids::EnvironmentName;
 
 use super::{History, Step};
 
@@ -54,6 +55,18 @@ impl History {
         self.world.now.0 += TARGET_GRACE.0;
         let targets = self.agents[agent].target.into_iter().collect();
         self.lead(FleetAction::DeclareLost { targets })
+    }
+
+    /// Cuts off every target of an environment, as a broken switch does.
+    pub(super) fn cut_off_environment(&mut self, environment: &EnvironmentName) -> Step {
+        self.note("environment cut off");
+        let members = self.members(environment);
+        for agent in 0..self.agents.len() {
+            if self.agents[agent].target.is_some_and(|target| members.contains(target)) {
+                self.cut_off(agent)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn faults(&mut self) -> Step {

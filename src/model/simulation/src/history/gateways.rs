@@ -102,6 +102,10 @@ impl History {
         if self.gateways[place].server.is_none_or(|server| !self.servers[server].is_up) {
             return Ok(());
         }
+        if self.plant == Some(Plant::EagerGateway) && self.faults && self.random.chance(80) {
+            // It has acknowledged the update, and is in no hurry.
+            return Ok(());
+        }
         if self.random.chance(30)
             && let Some(stale) = self.gateways[place].stale_update.take()
         {

@@ -228,7 +228,7 @@ impl History {
         spare.map(|agent| agent.name.clone())
     }
 
-    /// The deployment for which `action` accepts an empty database while the full one exists (O4).
+    /// The deployment for which `action` accepts an empty database while the full one exists.
     fn data_given_up_by(&self, action: &Action) -> Option<DeploymentId> {
         let emptied = match action.plain() {
             Action::Placement(PlacementAction::Move(request))

@@ -146,6 +146,9 @@ impl History {
         match chosen {
             Some(release) => {
                 self.note("rollback asked for");
+                if self.random.chance(10) {
+                    self.cut_off_environment(&environment)?;
+                }
                 self.start(environment, release, Purpose::Rollback)
             }
             None => Ok(()),

@@ -210,7 +210,7 @@ impl History {
             absence: [5, 5, 5, 60][seed as usize % 4],
             begins_watched: plant.map_or(seed % 7 == 6, |plant| plant.notice() == "watch:"),
             begins_deployed: match plant {
-                Some(plant) => plant.needs_a_split() || features.count() > 0,
+                Some(plant) => plant.needs_a_stable_release() || features.count() > 0,
                 None => seed % 11 < if features.count() > 0 { 9 } else { 5 },
             },
             data_grows: seed % 13 < 4,

@@ -88,6 +88,13 @@ impl History {
             return Ok(());
         }
 
+        let has_shim = self.agents[agent].attempts.shims.contains_key(&(id, attempt));
+        if self.faults && has_shim && self.random.chance(15) {
+            self.note("machine replaced");
+            self.replace_machine(agent);
+            return Ok(());
+        }
+
         let attempts = &mut self.agents[agent].attempts;
         let shim = attempts.shims.get(&(id, attempt)).cloned();
         match (shim, attempts.starting.get(&(id, attempt)).copied()) {
