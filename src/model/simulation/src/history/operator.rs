@@ -4,7 +4,7 @@
 //! to read, its machine is gone for good, or there is no copy of the data that it asks for. Every
 //! deployment must then be healthy within a few steps, without giving up data that still exists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swell_records::{
     command::Action,
@@ -13,7 +13,7 @@ use swell_records::{
     placement::{MovedData, PlacementAction},
     protection::{Protection, ProtectionAction},
     rejection::{Rejection, RuleError},
-    remedy::{Manage, Remedy, Step as Outside},
+    remedy::{Manage, Remedy, Repeat, Step as Outside},
     restore::Consent,
     rollout::{Deployment, RolloutAction},
     tables::key,
@@ -56,8 +56,8 @@ impl History {
             let turns = |(id, _): &(DeploymentId, _)| followed.get(id).map_or(0, Vec::len);
             let Some((id, remedies)) = self.advice().into_iter().min_by_key(turns) else { break };
             let so_far = followed.entry(id.clone()).or_default();
-            if so_far.len() == STEPS_MAX {
-                let last = &so_far[STEPS_MAX - 3..];
+            if so_far.len() >= steps_allowed(so_far) {
+                let last = &so_far[so_far.len() - 3..];
                 return Err(format!("22: the remedies of {id} lead in a circle: {last:?}"));
             }
             match self.follow_first(&id, &remedies, None, 0)? {
@@ -109,6 +109,9 @@ impl History {
                 Remedy::Step(step) => self.take_step(deployment, step, refusals)?,
                 Remedy::Manage(task) if is_by_hand(task) => {
                     self.manage(deployment, task, refusals)?
+                }
+                Remedy::Repeat(Repeat::WithDefiningRelease) => {
+                    self.push_fix(deployment, refusals)?
                 }
                 Remedy::Wait(_) => refused.is_some(),
                 _ => self.give_command(deployment, remedy, refused, refusals)?,
@@ -197,7 +200,9 @@ impl History {
                 decision.get_or_insert(Decision::Succeeded);
             }
             Remedy::MoveData { deployment, to, data, .. } => {
-                if *data == MovedData::Copied && !self.has_copy(deployment) {
+                let destination = self.agents.iter().find(|agent| Some(&agent.name) == to.as_ref());
+                let is_there = destination.is_some_and(|agent| agent.has_rows(deployment));
+                if *data == MovedData::Copied && !is_there && !self.has_copy(deployment) {
                     return None;
                 }
                 if to.is_none() {
@@ -378,6 +383,17 @@ impl History {
         self.connect(place, place % self.servers.len())?;
         self.say_presence()
     }
+}
+
+/// Each instance that has lost its data adds its own move, deploy and approval.
+fn steps_allowed(followed: &[Remedy]) -> usize {
+    let mut destinations = BTreeSet::new();
+    for remedy in followed {
+        if let Remedy::MoveData { to, .. } = remedy {
+            destinations.insert(to);
+        }
+    }
+    STEPS_MAX + 3 * destinations.len()
 }
 
 fn is_by_hand(task: &Manage) -> bool {

@@ -4,6 +4,7 @@
 use swell_records::{
     domain::Maintenance,
     fleet::{connected, lost_of, members},
+    health::HealthState,
     pipeline::Pipeline,
     remedy::{Remedy, Step},
     rollout::{BlockReason, Deployment, Evidence, PauseReason, Rollout, RolloutHead, WaitReason},
@@ -140,8 +141,11 @@ fn for_running<T: ReadTables>(
     if oversize::of_stable(tables, deployment, health)?.is_some() {
         return Ok(vec![Step::ShrinkRelease.into()]);
     }
-    let is_broken = health.state().is_broken();
-    let causes = if is_broken { for_causes(tables, deployment, health)? } else { Vec::new() };
+    let causes = match health.state() {
+        state if state.is_broken() => for_causes(tables, deployment, health)?,
+        HealthState::Starting => running::for_left_out(tables, deployment, health)?,
+        _ => Vec::new(),
+    };
     Ok(joined(causes, running::for_releases(tables, deployment, health)?))
 }
 

@@ -40,8 +40,9 @@ pub(super) fn for_targets<T: ReadTables>(
         }
     }
 
-    if let Some(target) = left_out_carrier(tables, deployment, health)? {
-        return Ok(vec![Remedy::Uncordon(target.info.name)]);
+    let left_out = for_left_out(tables, deployment, health)?;
+    if !left_out.is_empty() {
+        return Ok(left_out);
     }
 
     let broken = for_broken_target(tables, deployment, health)?;
@@ -60,13 +61,14 @@ pub(super) fn for_targets<T: ReadTables>(
     Ok(if health.lacks_gateway { vec![Step::StartGateway.into()] } else { Vec::new() })
 }
 
-/// A target that should run a missing instance, and never got the release because it is cordoned.
-fn left_out_carrier<T: ReadTables>(
+/// The remedy for a target that should run a missing instance, and never got the release because
+/// it is cordoned.
+pub(super) fn for_left_out<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     health: &DeploymentHealth,
-) -> Result<Option<Target>, TablesError> {
-    let mut carriers = RoaringBitmap::new();
+) -> Result<Vec<Remedy>, TablesError> {
+    let mut carriers = health.targets(TargetHealth::Starting);
     for (name, _) in health.services.iter().filter(|(_, it)| it.serving < it.wanted) {
         // A service without an entry runs on every target.
         carriers |= match deployment.placement.entries(name).next() {
@@ -74,7 +76,8 @@ fn left_out_carrier<T: ReadTables>(
             None => retained(deployment),
         };
     }
-    first_of(tables, &cordoned_of(tables, &(carriers & retained(deployment)))?)
+    let left_out = first_of(tables, &cordoned_of(tables, &(carriers & retained(deployment)))?)?;
+    Ok(left_out.map(|target| Remedy::Uncordon(target.info.name)).into_iter().collect())
 }
 
 fn retained(deployment: &Deployment) -> RoaringBitmap {

@@ -33,8 +33,10 @@ pub(super) fn of_deployed<T: Tables>(
     let carriers = carriers(&deployment.placement, &release, &unconfirmed, |_| true);
     let staying =
         (&unconfirmed - connected_of(tables, &unconfirmed)?) | cordoned_of(tables, &unconfirmed)?;
-    let serving = ObservedSets::of(tables, &deployment.id(), &staying)?.serving;
-    Ok(unconfirmed & (carriers | &rollout.sets.changed | (staying & serving)))
+    // A target on which one service fails does not count as serving, but its others have users.
+    let observed = ObservedSets::of(tables, &deployment.id(), &staying)?;
+    let with_users = (&staying - observed.settled) | (staying & observed.serving);
+    Ok(unconfirmed & (carriers | &rollout.sets.changed | with_users))
 }
 
 /// Assigns the release of a rollback that reached no target to the targets that it left out, so
