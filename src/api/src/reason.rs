@@ -636,7 +636,8 @@ mod tests {
         assert_eq!(
             event_why(&refused).as_deref(),
             Some(
-                "environment/production is frozen: wait, or unfreeze it: `swell env unfreeze production`"
+                "environment/production is frozen: end the freeze with `swell env unfreeze production`; \
+                 or wait for the end of the freeze"
             )
         );
     }

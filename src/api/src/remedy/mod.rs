@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn every_blocker_has_its_own_way_out() {
-        let blockers = ["shop", "blog"].map(|pipeline| Blocker::Deployment {
+        let blockers = ["shop", "hello"].map(|pipeline| Blocker::Deployment {
             environment: name("test"),
             pipeline: name(pipeline),
         });
@@ -134,7 +134,7 @@ mod tests {
         };
         assert_eq!(
             hint_for(&in_use),
-            "stop shop with `swell undeploy shop --env test`; stop blog with `swell undeploy blog --env test`"
+            "stop shop with `swell undeploy shop --env test`; stop hello with `swell undeploy hello --env test`"
         );
     }
 

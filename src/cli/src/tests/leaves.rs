@@ -173,6 +173,9 @@ pub fn fine(seen: &Seen) -> Reply {
         ("DELETE", ["v1", "environments" | "pipelines" | "repositories" | "targets", _]) => {
             json!({ "consequences": [] })
         }
+        ("POST", ["v1", "targets", _, "admit"]) => {
+            json!({ "dry_run": false, "consequences": [], "more": 0 })
+        }
         ("DELETE", ["v1", "environments", name, "freeze-windows", _]) => json!({ "name": name }),
         ("DELETE", _) => return Reply::Json(204, Value::Null),
         _ => json!({ "name": "shop", "path": "/git/shop", "source": { "hosted": "shop" } }),

@@ -21,6 +21,9 @@ const REFUSABLE: &[&str] = &[
     "swell domain add shop.example shop/production/web",
     "swell repo create shop",
     "swell secret set token",
+    "swell secret rm token",
+    "swell accessory apply shop+db",
+    "swell cluster remove 2",
 ];
 
 /// What a person would type for the placeholders that do not take just any word.

@@ -124,7 +124,7 @@ async fn report_failure(server: &Server, release: &str, step: AssignedBy, hint: 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
-    for (is_reported, hint) in [(true, "free some space"), (false, "`swell logs shop")] {
+    for (is_reported, hint) in [(true, "free some space"), (false, "swell logs shop")] {
         let server = second_deploy().await;
         let rollout = RolloutId(2);
         let gate = Gate::Convergence;

@@ -226,7 +226,7 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
     );
 
     assert!(
-        why["hint"].as_str().unwrap().contains("`swell rollback shop --env production`"),
+        why["hint"].as_str().unwrap().contains("`swell rollback shop -e production`"),
         "{}",
         why["hint"]
     );

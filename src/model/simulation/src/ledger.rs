@@ -191,7 +191,8 @@ impl Ledger {
                 let mut bindings = placement.data.values().filter_map(|data| data.on(target));
                 bindings.any(|binding| !binding.existing.is_empty())
             };
-            // Each old copy, and each that is still assigned, becomes a home again when its instance restarts.
+            // Each old copy, and each that is still assigned, becomes a home again when its
+            // instance restarts.
             let runs = |agent: &&Agent| {
                 let desired = agent.desired.as_ref().and_then(|it| it.release_of(id));
                 let mut services = desired.into_iter().flat_map(|it| it.services.values());

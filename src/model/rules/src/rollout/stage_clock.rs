@@ -122,7 +122,8 @@ mod tests {
         loop {
             looks += 1;
             assert!(looks < 1000, "the leader never rests");
-            let rollout = world.rollout(id);
+            let mut rollout = world.rollout(id).head;
+            rollout.settings.batch_deadline = Millis(due.0 - 1);
             let elapsed = clock.elapsed(&rollout, now);
             let due = Some(due).filter(|due| *due > elapsed);
             if let Some(record) = clock.due_record(&rollout, elapsed, due) {

@@ -285,7 +285,11 @@ impl History {
                 Ok(workload.is_some_and(Workload::heal))
             }
             Outside::SeparateTargets => self.end_protection().map(|()| true),
-            Outside::AskForApproval(rollout) => self.approve(*rollout).map(|()| true),
+            Outside::AskForApproval(rollout) => {
+                // A release whose pusher is unknown needs two.
+                self.approve(*rollout, "bob")?;
+                self.approve(*rollout, "cy").map(|()| true)
+            }
             _ => Ok(false),
         }
     }

@@ -24,7 +24,7 @@ impl History {
         let why = Some("because".to_owned());
 
         let action = match (self.random.below(12), blocked) {
-            (0..=5, Some(rollout)) => return self.approve(rollout),
+            (0..=5, Some(rollout)) => return self.approve(rollout, "bob"),
             (6, Some(rollout)) => ProtectionAction::OverrideFreeze { rollout, why: "fix".into() },
             (7, _) => ProtectionAction::Hold { environment, pipeline, why },
             (8, _) => ProtectionAction::LiftHold { environment, pipeline },
@@ -39,9 +39,9 @@ impl History {
     }
 
     /// Lets somebody other than the author approve.
-    pub(super) fn approve(&mut self, rollout: RolloutId) -> Step {
+    pub(super) fn approve(&mut self, rollout: RolloutId, by: &str) -> Step {
         let mut command = self.command(ProtectionAction::Approve { rollout, why: None });
-        command.principal = Principal::new(Role::Developer, "bob");
+        command.principal = Principal::new(Role::Developer, by);
         if self.propose(command)?.is_some() {
             self.note("rollout approved");
         }

@@ -51,7 +51,12 @@ pub fn for_health<T: ReadTables>(
         if is_starting || !remedies.is_empty() && !has_outage {
             return Ok(remedies);
         }
-        return Ok(joined(for_running(tables, deployment, health)?, remedies));
+        let urgent = for_running(tables, deployment, health)?;
+        // A fix would wait for the same approval or freeze.
+        if urgent.first() == Some(&Step::PushFix.into()) {
+            return Ok(joined(remedies, urgent));
+        }
+        return Ok(joined(urgent, remedies));
     }
 
     if deployment.stable.is_some() {

@@ -19,7 +19,7 @@ use swell_records::{
 };
 use swell_values::ids::{EnvironmentName, ReleaseId, ServiceName, TargetName};
 
-use super::targets::{away, first_of, move_data};
+use super::targets::{add_target, away, destinations, first_of, move_data};
 use crate::{
     monitoring::{failing_requests::Advice, health::DeploymentHealth},
     rollout::way_back::way_back,
@@ -95,11 +95,7 @@ pub(super) fn for_shortfall<T: ReadTables>(
     let entry = entries().find(|it| it.shortfall.as_ref() == Some(shortfall)).or(entries().next());
     let select = entry.map(|entry| entry.demand.select.clone()).unwrap_or_default();
     let labels = wanted_labels(tables, environment, select.clone())?;
-    let add_target = Remedy::from(if select.is_empty() {
-        Step::AddTarget(environment.clone())
-    } else {
-        Step::AddSelectedTarget { environment: environment.clone(), select }
-    });
+    let add_target = add_target(environment, select);
 
     Ok(match shortfall {
         Shortfall::NoTarget { .. } => {
@@ -121,8 +117,7 @@ pub(super) fn for_shortfall<T: ReadTables>(
             }
             // Other labels could take the target from what it runs now, so the data moves first.
             let mut remedies = move_data(tables, deployment, service, None)?;
-            let can_move = matches!(remedies.first(), Some(Remedy::MoveData { .. }));
-            remedies.insert(usize::from(can_move), label);
+            remedies.insert(1, label);
             remedies
         }
         Shortfall::DataAway { target, absence: Absence::Lost } => away(target.clone(), true),
@@ -202,8 +197,15 @@ fn for_broken_target<T: ReadTables>(
     if !is_machine && !works_elsewhere {
         return Ok(Vec::new());
     }
-    // No other target could replace an instance with data, so a drain would only stop it.
-    if deployment.placement.data.values().any(|data| data.owners().contains(target.index)) {
+    // A drain only stops an instance that has data, or that no other target could take over.
+    let has_data =
+        deployment.placement.data.values().any(|data| data.owners().contains(target.index));
+    let mut is_replaceable = !has_data;
+    for service in health.services.keys() {
+        let others = destinations(tables, deployment, service)?;
+        is_replaceable &= others.iter().any(|other| other != target.index);
+    }
+    if !is_replaceable {
         return Ok(vec![Step::RepairTarget(name).into()]);
     }
     let drain = Remedy::Drain { target: name.clone(), allow_outage: false };

@@ -1,5 +1,7 @@
 //! The remedies for targets that are away, and for data that is not where it should be.
 
+use std::collections::BTreeMap;
+
 use roaring::RoaringBitmap;
 use swell_records::{
     fleet::{Target, connected_of, cordoned_of, members, selected},
@@ -8,7 +10,7 @@ use swell_records::{
     rollout::Deployment,
     tables::{ReadTables, TablesError, key},
 };
-use swell_values::ids::{ServiceName, TargetName};
+use swell_values::ids::{EnvironmentName, ServiceName, TargetName};
 
 /// The one of `targets` with the lowest number, unless it was removed.
 pub(super) fn first_of<T: ReadTables>(
@@ -39,7 +41,11 @@ pub(super) fn move_data<T: ReadTables>(
         Some(to) => to,
         None => match first_of(tables, &destinations(tables, deployment, service)?)? {
             Some(target) => target.info.name,
-            None => return Ok(vec![Step::AddTarget(deployment.environment.clone()).into()]),
+            None => {
+                let entry = deployment.placement.entries(service).next();
+                let select = entry.map(|entry| entry.demand.select.clone()).unwrap_or_default();
+                return Ok(vec![add_target(&deployment.environment, select)]);
+            }
         },
     };
     let moving = |data| Remedy::MoveData {
@@ -51,7 +57,8 @@ pub(super) fn move_data<T: ReadTables>(
     Ok(vec![moving(MovedData::Copied), moving(MovedData::Empty)])
 }
 
-fn destinations<T: ReadTables>(
+/// The connected targets that could take an instance of `service`, and have none of its data.
+pub(super) fn destinations<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     service: &ServiceName,
@@ -63,4 +70,16 @@ fn destinations<T: ReadTables>(
         targets &= selected(tables, &entry.demand.select)?;
     }
     Ok(targets)
+}
+
+/// Adds a target to `environment` that has the labels of `select`.
+pub(super) fn add_target(
+    environment: &EnvironmentName,
+    select: BTreeMap<String, String>,
+) -> Remedy {
+    let environment = environment.clone();
+    if select.is_empty() {
+        return Step::AddTarget(environment).into();
+    }
+    Step::AddSelectedTarget { environment, select }.into()
 }

@@ -68,7 +68,15 @@ fn deploy_that_would_wait_for_a_stopped_accessory_is_refused_with_its_remedy() {
     site.restore_with_empty_targets(&[0].into(), true);
     let refusal = site.world.start(&name("shop@1"), Purpose::Deploy).unwrap_err();
     assert_eq!(refusal.code(), "accessory_stopped");
-    assert_eq!(refusal.remedies()[0], site.remedies()[0]);
+    // The refusal names the release, which the status can leave to the default.
+    let apply = |release| Remedy::ApplyAccessory {
+        accessory: name("shop+db/production"),
+        release,
+        force: false,
+        consent: Default::default(),
+    };
+    assert_eq!(refusal.remedies()[0], apply(Some(name("shop@1"))));
+    assert_eq!(site.remedies()[0], apply(None));
 }
 
 #[test]
