@@ -117,7 +117,9 @@ pub(super) fn for_shortfall<T: ReadTables>(
             }
             // Other labels could take the target from what it runs now, so the data moves first.
             let mut remedies = move_data(tables, deployment, service, None)?;
-            remedies.insert(1, label);
+            // A new target may not help: a service that runs everywhere gets new data there.
+            let can_move = matches!(remedies.first(), Some(Remedy::MoveData { .. }));
+            remedies.insert(usize::from(can_move), label);
             remedies
         }
         Shortfall::DataAway { target, absence: Absence::Lost } => away(target.clone(), true),
