@@ -8,7 +8,7 @@ use std::{
 
 use swell_records::command::Action;
 
-/// The kinds of commands that no history applies, with the reason. A name without a dot stands for
+/// The kinds of commands that no history applies, with the reason. A name without a dot covers
 /// all commands of its group. **This list may only shrink.**
 const NOT_SIMULATED: &[(&str, &[&str])] = &[
     (

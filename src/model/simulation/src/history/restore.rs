@@ -52,7 +52,7 @@ impl History {
     }
 
     /// Takes the state back to `backup`, as `roles::recovery` does. The log index keeps rising
-    /// here, which stands for the generation by which real machines order states.
+    /// here, which replaces the generation by which real machines order states.
     pub(super) fn restore(&mut self, backup: Backup) -> Step {
         self.note("cluster restored");
         self.stop_all_servers();
