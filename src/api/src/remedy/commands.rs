@@ -44,17 +44,16 @@ pub(super) fn words(remedy: &Remedy) -> Words {
         Remedy::Scale { deployment, service, instances } => {
             run("scale the service", format!("scale {} {service}={instances}", at(deployment)))
         }
-        Remedy::MoveData { deployment, service, to, data } => {
+        Remedy::MoveData { deployment, service, from, to, data } => {
             let DeploymentId { pipeline, environment } = deployment;
             let to = to.as_ref().map_or("TARGET", |to| to.as_str());
             let purpose = match data {
                 MovedData::Copied => format!("once {to} has the current data of {service}, say so"),
                 MovedData::Empty => format!("if that data is lost, start {service} without it"),
             };
-            run(
-                &purpose,
-                format!("move {pipeline} {service} -e {environment} --to {to} --{}", data.name()),
-            )
+            let from = from.as_ref().map(|from| format!(" --from {from}")).unwrap_or_default();
+            let data = data.name();
+            run(&purpose, format!("move {pipeline} {service} -e {environment}{from} --to {to} --{data}"))
         }
         Remedy::Abort(rollout) => run("stop the rollout", format!("abort {rollout}")),
         Remedy::Resume(rollout) => run("continue", format!("resume {rollout}")),

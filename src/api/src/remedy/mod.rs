@@ -144,6 +144,7 @@ mod tests {
         let unlocated = RestoreRejection::DataUnlocated {
             deployment: name("shop+db/production"),
             service: name("db"),
+            suspect: None,
         };
         let hint = hint_for(&unlocated.into());
         assert!(hint.contains("--allow-empty-data"), "{hint}");

@@ -14,7 +14,7 @@ use swell_records::{
     task::{Decision, TaskAction, TaskRun, TaskState},
 };
 use swell_rules::context::Applied;
-use swell_values::ids::{BuildId, DeploymentId, EnvironmentName, ReleaseId, TaskId};
+use swell_values::ids::{BuildId, DeploymentId, EnvironmentName, PipelineName, ReleaseId, TaskId};
 
 use crate::{agent::Agent, state};
 
@@ -120,6 +120,15 @@ impl Ledger {
             let is_bound = agent.target.is_some_and(|target| bound.contains(target));
             let desired = agent.desired.as_ref().and_then(|it| it.release_of(&request.deployment));
             let is_assigned = desired.is_some_and(|it| it.services.contains_key(&request.service));
+
+            // Until a deploy has started, a copy of which a restored cluster did not know is no old
+            // one. It is a conflict, which a person has to settle.
+            let is_left = agent.target.is_some_and(|target| data.vacated.contains(target));
+            let is_settled = deployment.detached.as_ref().is_none_or(|it| it.has_deploy_started);
+            let runs = agent.instances_of(&request.deployment).iter().any(|one| one.has_data);
+            if runs && !is_left && !is_settled {
+                continue;
+            }
             if !is_bound && (homes.present.remove(&agent.number) || is_assigned) {
                 homes.former.entry(agent.number).or_insert(index);
             }
@@ -202,6 +211,13 @@ impl Ledger {
                 agents.iter().filter(runs).count().saturating_sub(1) + homes.former.len();
             homes.present.retain(|number| is_known(&agents[*number as usize]));
             homes.former.clear();
+        }
+    }
+
+    /// Forgets the moves of a removed pipeline, as the cluster does.
+    pub fn forget_moves(&mut self, pipeline: &PipelineName) {
+        for (_, homes) in self.homes.iter_mut().filter(|(id, _)| id.pipeline.owner() == *pipeline) {
+            homes.excused += std::mem::take(&mut homes.former).len();
         }
     }
 

@@ -207,9 +207,10 @@ fn shrunk(seed: u64, failure: &str) -> String {
             && kind(&why) == kind(failure)
         {
             return format!(
-                "after {} commands, faults for {length}: {why}\n{}",
+                "after {} commands, faults for {length}: {why}\n{}{}",
                 history.applied,
-                history.trace.lines()
+                history.trace.lines(),
+                history.summary()
             );
         }
     }

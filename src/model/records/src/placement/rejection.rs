@@ -18,8 +18,8 @@ pub enum PlacementRejection {
     BoundOutage { deployment: DeploymentId, service: ServiceName, target: TargetName },
     /// A release would stop a bound instance, because it selects other targets.
     #[error(
-        "service {service} of {deployment} has its data on {target}, which this release does not \
-         select"
+        "service {service} of {deployment} has its data on {target}, which the environment or this \
+         release does not select"
     )]
     DataNotSelected {
         deployment: DeploymentId,

@@ -61,9 +61,11 @@ pub enum Remedy {
         instances: u32,
     },
     /// Binds an instance with data to another target. Without `to`, the person chooses it.
+    /// `from` is needed only if the service has data on several targets.
     MoveData {
         deployment: DeploymentId,
         service: ServiceName,
+        from: Option<TargetName>,
         to: Option<TargetName>,
         data: MovedData,
     },

@@ -8,6 +8,6 @@ pub mod state;
 pub use self::{
     action::{Consent, MigrationChoice, RestoreAction},
     inventory::{HeldRelease, HeldService, Inventory, Sighting, flags_digest},
-    rejection::RestoreRejection,
+    rejection::{MissingTarget, RestoreRejection},
     state::{Detachment, Restore},
 };

@@ -1,10 +1,44 @@
 //! The reasons for which a command is refused after a restore.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, ReleaseId, ServiceName, TargetName},
     secret::SecretId,
 };
+
+use crate::remedy::{Remedy, Step};
+
+/// A target that may run a detached deployment, and that no deploy could reach now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MissingTarget {
+    /// It has not reported since the restore.
+    Silent(TargetName),
+    /// Gateways route to it, and it has not joined the restored cluster.
+    Stranger(TargetName),
+    /// It has an instance with data, and is drained.
+    Drained(TargetName),
+    /// It has an instance with data, and needs `labels` to be in the environment.
+    Outside { target: TargetName, labels: BTreeMap<String, String> },
+}
+
+impl MissingTarget {
+    /// What brings the target back, or tells the cluster that it is gone.
+    pub fn remedies(&self) -> Vec<Remedy> {
+        match self.clone() {
+            Self::Silent(target) => {
+                vec![Step::StartAgent(target.clone()).into(), Remedy::RemoveTarget(target)]
+            }
+            Self::Stranger(target) => {
+                vec![Step::JoinAgain(target.clone()).into(), Remedy::RemoveTarget(target)]
+            }
+            Self::Drained(target) => vec![Remedy::Uncordon(target)],
+            Self::Outside { target, labels } => vec![Remedy::Label { target, labels }],
+        }
+    }
+}
 
 /// Why a command is not safe while the cluster knows less than its fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -26,7 +60,13 @@ pub enum RestoreRejection {
     #[error(
         "service {service} could start without its data, which may be on a target that is outside the environment or has not reported since the restore"
     )]
-    DataUnlocated { deployment: DeploymentId, service: ServiceName },
+    DataUnlocated {
+        deployment: DeploymentId,
+        service: ServiceName,
+        /// None if the cluster knows of no target that could have the data.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        suspect: Option<Box<MissingTarget>>,
+    },
     /// `target` is where the backup has the data, unless that target was removed.
     #[error("no target runs service {service}, and its data may have moved since the backup")]
     DataUnconfirmed { deployment: DeploymentId, service: ServiceName, target: Option<TargetName> },

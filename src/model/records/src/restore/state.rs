@@ -25,6 +25,10 @@ pub struct Restore {
     /// Detached deployments that a person has undeployed. A late target does not keep them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub undeployed: BTreeSet<DeploymentId>,
+    /// The applications of which a person has moved data since the restore, their own or that of an
+    /// accessory. A target that reports later may still use the old copy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub moved: BTreeSet<DeploymentId>,
     /// No new release of any pipeline gets a lower number.
     pub first_release: u64,
     /// Runs of tasks with lower numbers were created before the restore.
@@ -84,6 +88,9 @@ pub struct Detachment {
     pub was_migrating: bool,
     /// The services that the targets keep.
     pub services: BTreeMap<ServiceName, HeldService>,
+    /// The targets that keep each service with data, even if its instance does not start.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub data_holders: BTreeMap<ServiceName, RoaringBitmap>,
     /// The highest number of a release that the fleet has.
     pub newest_release: u64,
     /// Whether a target has a release that the restored state lacks.

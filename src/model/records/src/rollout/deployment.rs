@@ -201,7 +201,10 @@ impl Deployment {
     /// After the first deploy, those are only the targets that it left out, such as cordoned ones.
     /// No target keeps an old copy of data running.
     pub fn keeping(&self) -> RoaringBitmap {
-        let old_homes: RoaringBitmap = self.old_copies.iter().map(|copy| copy.target).collect();
+        let mut old_homes: RoaringBitmap = self.old_copies.iter().map(|copy| copy.target).collect();
+        for data in self.placement.data.values() {
+            old_homes |= &data.vacated;
+        }
         let keepers = &self.keepers - (old_homes & &self.fence.targets);
         if self.is_detached() {
             return keepers;

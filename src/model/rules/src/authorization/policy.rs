@@ -242,11 +242,17 @@ pub fn promotion_left<T: ReadTables>(
     let there = there
         .filter(|there| there.stable.as_ref() == Some(id) && !there.is_quarantined(id))
         .ok_or_else(refusal)?;
+
+    // A time from a clock that had jumped ahead would hold the promotion up for as long as the jump.
+    // Without another one, the release has to be deployed there again.
+    let clock = Cluster::load(tables)?.clock;
     let deploys = there.history.iter().filter(|past| past.end == RolloutState::Deployed);
-    let since = deploys.take_while(|past| past.release == *id).last().ok_or_else(refusal)?.at;
+    let times = deploys.take_while(|past| past.release == *id).map(|past| past.at);
+    let since = times.filter(|at| !clock.is_mistaken(*at)).last().ok_or_else(refusal)?;
 
     // The healthy time restarts when healing had to replace instances that hung.
-    let since = there.healing.as_ref().map_or(since, |healing| healing.at.max(since));
+    let healed = there.healing.as_ref().map(|healing| healing.at);
+    let since = healed.filter(|at| !clock.is_mistaken(*at)).map_or(since, |at| at.max(since));
     let is_healthy = there.failing.is_none()
         && there.recheck().is_none()
         && DeploymentHealth::of(tables, &there, &connected(tables)?)?.state()

@@ -34,6 +34,7 @@ use super::{
     target_steps::{by_address, change_lost, forget_reports, lease_ports},
 };
 use crate::{
+    control_plane::restore::survey::forget_stranger,
     context::{Context, invalid, touch},
     monitoring::failing_requests::note_reboot,
     network::gateway,
@@ -139,8 +140,17 @@ fn remove<T: Tables>(
     context: &mut Context<'_, T>,
     name: &TargetName,
 ) -> Result<Subject, RuleError> {
-    let target = context.target(name)?;
     let subject = Subject::Target(name.clone());
+    // A machine that joined after the backup has no record in a restored cluster. If it is gone for
+    // good, a person still has to be able to say so.
+    let was_stranger = forget_stranger(context, name)?;
+    if was_stranger && context.tables.get::<TargetByName>(&key(name.as_str()))?.is_none() {
+        removed::bar(context, name)?;
+        context.event(subject.clone(), EventKind::TargetRemoved);
+        return Ok(subject);
+    }
+
+    let target = context.target(name)?;
     context.check_revision(&subject, target.revision)?;
     match target_state(context.tables, target.index)? {
         TargetState::Connected => return Err(Rejection::AgentConnected(subject).into()),

@@ -19,6 +19,7 @@ use swell_values::{
 
 use super::environment_changes::{remove, rename, set_members, undeploy};
 use crate::{
+    rollout::quarantine::forget_if_deleted,
     authorization::shared_targets,
     context::{Context, invalid},
     rollout::apply::{catch_up, reconfigure, restart, traffic},
@@ -91,6 +92,7 @@ pub(crate) fn apply<T: Tables>(
             if deployment.quarantined.len() == before {
                 return Err(Rejection::NotFound(Subject::Release(release.clone())).into());
             }
+            forget_if_deleted(context.tables, &mut deployment, release)?;
 
             // After an undeploy, the deployment's record was kept only for its quarantines. Delete
             // it with the last one.

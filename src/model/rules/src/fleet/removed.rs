@@ -70,5 +70,5 @@ pub(super) fn note_return<T: Tables>(
         return Ok(());
     }
     context.tables.delete::<RemovedTarget>(&key(name.as_str()))?;
-    fence::around_returned_target(context, index)
+    fence::around_returned_target(context, name, index)
 }

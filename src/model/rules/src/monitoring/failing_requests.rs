@@ -173,12 +173,12 @@ impl Advice {
         if !is_guess {
             return Ok(advice);
         }
-        let now = Cluster::load(tables)?.clock.now;
-        let since = Timestamp(now.0.saturating_sub(RESTART_EXPLAINS_FOR.0));
+        let clock = Cluster::load(tables)?.clock;
+        let since = Timestamp(clock.real().0.saturating_sub(RESTART_EXPLAINS_FOR.0));
         if let Some(accessory) = failed_accessory(tables, deployment, since)? {
             return Ok(Self::CheckAccessory(accessory));
         }
-        let has_rebooted = deployment.rebooted_at.is_some_and(|at| at >= since);
+        let has_rebooted = deployment.rebooted_at.is_some_and(|at| at >= since && !clock.is_mistaken(at));
         Ok(if has_rebooted { Self::AwaitReboot } else { advice })
     }
 

@@ -33,6 +33,12 @@ pub fn targets_to_blame(rollout: &Rollout, reason: &RollbackReason) -> RoaringBi
     }
 }
 
+/// The targets on which `rollout` has failed, if none of them got as far as starting a service.
+pub(crate) fn broken_targets(rollout: &Rollout) -> RoaringBitmap {
+    let failed = rollout.failures.iter().filter(|failed| !failed.reverting);
+    if_all_excused(rollout, failed.map(|failed| failed.target).collect())
+}
+
 /// Returns the `unhealthy` targets if each was interrupted or never got as far as starting a
 /// service, for example because its disk is full. Otherwise returns none.
 fn if_all_excused(rollout: &Rollout, unhealthy: RoaringBitmap) -> RoaringBitmap {

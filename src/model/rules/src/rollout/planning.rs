@@ -160,7 +160,7 @@ impl Plannable {
         let new = || Deployment::new(environment.name.clone(), release.id.pipeline.clone());
         let mut placed = deployment.clone().unwrap_or_else(new);
         let placement = placement::place(tables, &placed, Some(&release.id))?;
-        check_placeable(&placed, &placement, &release, purpose)?;
+        check_placeable(&environment, &placed, &placement, &release, purpose)?;
         let targets = planned_targets(&placement, &release, targets, purpose)?;
         placed.placement = placement;
         Ok(Self { environment, release, deployment, placed, targets })

@@ -45,7 +45,8 @@ fn is_untainted(deployment: &Deployment, release: &ReleaseId) -> bool {
         && last.is_none_or(|last| last.end != RolloutState::Failed)
 }
 
-fn is_accepted<T: ReadTables>(
+/// Whether the command that leads back to the release `id` would be accepted.
+pub(crate) fn is_accepted<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     id: &ReleaseId,

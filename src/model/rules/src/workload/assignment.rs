@@ -219,9 +219,14 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
             }
         }
 
-        // A fence comes before every assignment, and also holds outside the environment.
+        // A fence comes before every assignment, and also holds outside the environment. A target
+        // that is assigned a release does not fall back on the one that it kept from before a
+        // restore. It would have to restart that one to pass the fence, which may never succeed.
+        let mut kept = kept_by(self.tables, target.index)?;
         for (id, fence) in self.fences.iter().filter(|(_, it)| it.targets.contains(target.index)) {
-            deployments.remove(id);
+            if deployments.remove(id).is_some() {
+                kept.remove(id);
+            }
             steps.insert(id.clone(), fence.step());
         }
 
@@ -230,7 +235,7 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
             target: target.info.name.clone(),
             deployments,
             assigned_by: steps,
-            kept: kept_by(self.tables, target.index)?,
+            kept,
         })
     }
 }

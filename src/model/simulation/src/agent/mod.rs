@@ -36,7 +36,7 @@ pub enum Behavior {
     Good,
     /// Never becomes healthy on one in this many targets.
     Bad(u64),
-    /// Fails at first and recovers.
+    /// Fails at first and recovers. Agents blame their machines for that.
     Slow,
 }
 
@@ -95,6 +95,8 @@ pub struct Agent {
     pub is_cut_off: bool,
     /// Whether the machine and its disk are gone for good.
     pub is_gone: bool,
+    /// Whether a person has removed what made starts fail on this machine now and then.
+    pub is_repaired: bool,
     pub role: &'static str,
     /// Labels that take the place of those that the machine has by its number and role.
     pub labels: BTreeMap<String, String>,
@@ -125,6 +127,7 @@ impl Agent {
             is_off: false,
             is_cut_off: false,
             is_gone: false,
+            is_repaired: false,
             role,
             labels: BTreeMap::new(),
             workloads: BTreeMap::new(),
@@ -223,7 +226,7 @@ impl Agent {
             let unlucky = match behavior {
                 Behavior::Good => faults && random.chance(2),
                 Behavior::Bad(of) => u64::from(self.number) % of == 0,
-                Behavior::Slow => random.chance(40),
+                Behavior::Slow => !self.is_repaired && random.chance(40),
             };
             let mut taken = BTreeSet::new();
             if !matches!(workload.progress, Progress::Healthy | Progress::Stopped) {
@@ -347,7 +350,12 @@ impl Agent {
     /// Whether a connected agent has steps left that only take time.
     pub fn is_busy(&self) -> bool {
         let has_task = self.attempts.shims.values().any(Option::is_none);
-        self.session.is_some() && (has_task || self.workloads.values().any(Workload::is_busy))
+        self.session.is_some() && (has_task || self.busy_workload().is_some())
+    }
+
+    pub fn busy_workload(&self) -> Option<(&DeploymentId, &[Instance])> {
+        let (id, workload) = self.workloads.iter().find(|(_, workload)| workload.is_busy())?;
+        Some((id, &workload.instances))
     }
 
     /// Whether an instance is still to be stopped.

@@ -73,7 +73,7 @@ impl History {
         .map(drop)
     }
 
-    /// Makes a release of a new commit, on a branch that no environment deploys by itself.
+    /// Makes a release of a new commit, which no environment deploys by itself.
     pub(super) fn push_quietly(
         &mut self,
         pipeline: &PipelineName,
@@ -81,7 +81,8 @@ impl History {
         let file = self.draw_usual_file(pipeline);
         self.next_commit = self.next_commit.wrapping_add(1);
         let before = self.releases[pipeline].len();
-        self.import(pipeline, self.next_commit, "refs/heads/next", file)?;
+        let branch = if self.is_settling { "refs/heads/main" } else { "refs/heads/next" };
+        self.import(pipeline, self.next_commit, branch, file)?;
         Ok(self.releases[pipeline].get(before).cloned())
     }
 
@@ -99,7 +100,7 @@ impl History {
             git_ref: git_ref.into(),
             artifact: artifact(number),
             file: Box::new(file),
-            skips_auto: false,
+            skips_auto: self.is_settling,
         })?;
         if let Some(Subject::Build(id)) = pushed.map(|pushed| pushed.outcome.subject) {
             self.remember_release(pipeline, id);

@@ -14,6 +14,7 @@ use swell_values::{
 };
 
 use super::{History, Step};
+use crate::features::Feature;
 
 impl History {
     /// Makes one change, and checks that its dry run correctly predicted whether it is rejected.
@@ -48,7 +49,9 @@ impl History {
         if is_applied {
             self.note(happening);
         }
-        if is_applied == foretold.is_ok() {
+        // A dry run has the time of the last command, since which a freeze window may have opened.
+        let is_frozen = self.trace.last_rejection().is_some_and(|it| it.code() == "frozen");
+        if is_applied == foretold.is_ok() || is_frozen && self.has(Feature::Protection) {
             Ok(())
         } else {
             Err(format!("dry run: it said {foretold:?}"))

@@ -50,11 +50,18 @@ impl History {
     /// Follows remedies until there are none. Every deployment must then be well.
     pub(super) fn follow_remedies(&mut self) -> Step {
         let mut followed: BTreeMap<DeploymentId, Vec<Remedy>> = BTreeMap::new();
+        let mut current = None;
         loop {
             self.come_to_rest()?;
-            // One deployment may wait for another, so the operator takes turns among them.
-            let turns = |(id, _): &(DeploymentId, _)| followed.get(id).map_or(0, Vec::len);
-            let Some((id, remedies)) = self.advice().into_iter().min_by_key(turns) else { break };
+            // The operator stays with one deployment for as long as its advice is new. After that it
+            // may be waiting for another, so they take turns.
+            let priority = |(id, remedies): &(DeploymentId, Vec<Remedy>)| {
+                let so_far = followed.get(id).map_or(&[][..], Vec::as_slice);
+                let is_new = !remedies.iter().any(|remedy| so_far.last() == Some(remedy));
+                (!(is_new && current.as_ref() == Some(id)), so_far.len())
+            };
+            let Some((id, remedies)) = self.advice().into_iter().min_by_key(priority) else { break };
+            current = Some(id.clone());
             let so_far = followed.entry(id.clone()).or_default();
             if so_far.len() >= steps_allowed(so_far) {
                 let last = &so_far[so_far.len() - 3..];
@@ -104,6 +111,7 @@ impl History {
         refused: Option<&Action>,
         refusals: usize,
     ) -> Result<Option<Remedy>, String> {
+        self.trace.remark(format!("{deployment} has the remedies {remedies:?}"));
         for remedy in remedies {
             let is_followed = match remedy {
                 Remedy::Step(step) => self.take_step(deployment, step, refusals)?,
@@ -114,6 +122,12 @@ impl History {
                     self.push_fix(deployment, refusals)?
                 }
                 Remedy::Wait(_) => refused.is_some(),
+                // Nobody takes another service down while there is another way.
+                Remedy::Drain { .. } | Remedy::Label { .. }
+                    if remedies.last() != Some(remedy) && self.would_be_refused(remedy) =>
+                {
+                    false
+                }
                 _ => self.give_command(deployment, remedy, refused, refusals)?,
             };
             if is_followed {
@@ -134,12 +148,6 @@ impl History {
         let Some(action) = action(&self.world.tables, &remedy, refused).unwrap() else {
             return Ok(false);
         };
-        if matches!(remedy, Remedy::Drain { .. })
-            && dry_run(&self.world.tables, action.clone(), Principal::system("test"), None).is_err()
-        {
-            // Nobody takes another service down to be rid of one bad target.
-            return Ok(false);
-        }
         match self.data_given_up_by(&action) {
             // That deployment has remedies of its own, and its turn will come.
             Some(other) if other.owner() != deployment.owner() => return Ok(true),
@@ -150,6 +158,12 @@ impl History {
         }
         self.insist(deployment, action, refusals)?;
         Ok(true)
+    }
+
+    fn would_be_refused(&self, remedy: &Remedy) -> bool {
+        let tables = &self.world.tables;
+        let action = action(tables, remedy, None).unwrap();
+        action.is_some_and(|it| dry_run(tables, it, Principal::system("test"), None).is_err())
     }
 
     /// Proposes `action`. If it is refused, the refusal must have a remedy that can be followed.
@@ -164,9 +178,13 @@ impl History {
 
         match followed {
             // The release had to pass through another environment first.
-            Some(Remedy::Deploy { deployment: other, .. }) if other != *deployment => {
+            Some(Remedy::Deploy { deployment: other, release, .. }) if other != *deployment => {
                 self.come_to_rest()?;
-                self.submit(&action).map(drop)
+                if Deployment::load(&self.world.tables, &other).unwrap().stable != release {
+                    // That deployment has remedies of its own now.
+                    return Ok(());
+                }
+                self.insist(deployment, action, refusals + 1)
             }
             Some(_) => Ok(()),
             None => {
@@ -254,6 +272,19 @@ impl History {
             _ => return None,
         };
 
+        // The consent also answers a cluster that has never seen the instance serve. It then starts
+        // on the target that is bound, and gives nothing up if the data is there.
+        let placement = Deployment::load(&self.world.tables, &emptied).unwrap().placement;
+        let mut bindings = placement.data.values().flat_map(|data| &data.groups);
+        let is_unconfirmed = bindings.any(|(binding, targets)| {
+            let is_bound = |agent: &&Agent| agent.target.is_some_and(|it| targets.contains(it));
+            let mut bound = self.agents.iter().filter(is_bound);
+            binding.existing.is_empty() && bound.any(|agent| agent.has_rows(&emptied))
+        });
+        if is_unconfirmed && !matches!(action.plain(), Action::Placement(_)) {
+            return None;
+        }
+
         // With several instances, one may have lost its data while another has its own.
         let has_one_home = emptied.pipeline.is_accessory() || !self.data_grows;
         if has_one_home && self.has_copy(&emptied) { Some(emptied) } else { None }
@@ -280,9 +311,11 @@ impl History {
             | Outside::DeclareData
             | Outside::LimitQuery => self.push_fix(deployment, refusals),
             Outside::RepairTarget(name) => {
-                let agent = self.agents.iter_mut().find(|agent| agent.name == *name);
-                let workload = agent.and_then(|agent| agent.workloads.get_mut(deployment));
-                Ok(workload.is_some_and(Workload::heal))
+                let Some(agent) = self.agents.iter_mut().find(|agent| agent.name == *name) else {
+                    return Ok(false);
+                };
+                let has_healed = agent.workloads.get_mut(deployment).is_some_and(Workload::heal);
+                Ok(!std::mem::replace(&mut agent.is_repaired, true) || has_healed)
             }
             Outside::SeparateTargets => self.end_protection().map(|()| true),
             Outside::AskForApproval(rollout) => {
@@ -343,10 +376,6 @@ impl History {
         agent.labels = labels;
         self.agents.push(agent);
         self.reconnect(place)?;
-        if self.agents[place].session.is_none() {
-            self.end_protection()?;
-            self.reconnect(place)?;
-        }
         Ok(self.agents[place].session.is_some())
     }
 
@@ -385,6 +414,10 @@ impl History {
             self.attempt("removed target admitted", FleetAction::Admit { name })?;
         }
         self.connect(place, place % self.servers.len())?;
+        if self.agents[place].session.is_none() {
+            self.end_protection()?;
+            self.connect(place, place % self.servers.len())?;
+        }
         self.say_presence()
     }
 }

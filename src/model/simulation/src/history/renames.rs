@@ -59,8 +59,13 @@ impl History {
             None => DeploymentId::new(&to, &id.environment),
         };
         for agent in &mut self.agents {
-            let disk = std::mem::take(&mut agent.disk);
-            agent.disk = disk.into_iter().map(|(id, rows)| (renamed(&id), rows)).collect();
+            // Nobody moves a directory from under an instance that has not stopped yet.
+            for (id, rows) in std::mem::take(&mut agent.disk) {
+                if !agent.instances_of(&id).is_empty() {
+                    agent.disk.insert(id.clone(), rows.clone());
+                }
+                agent.disk.insert(renamed(&id), rows);
+            }
         }
         self.ledger.rename_homes(renamed);
         Ok(())
@@ -74,6 +79,7 @@ impl History {
             self.note("pipeline removed");
             self.pipelines.remove(place);
             self.releases.remove(&name);
+            self.ledger.forget_moves(&name);
         }
         Ok(())
     }

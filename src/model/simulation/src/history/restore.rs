@@ -64,7 +64,7 @@ impl History {
         self.releases = backup.releases;
         self.ledger.restored(&self.world.tables, &self.agents);
 
-        self.generation += 1;
+        self.generation = self.generation.max(state::cluster(&self.world.tables).generation) + 1;
         self.server_says(RestoreAction::Begin)?;
         self.server_says(ClusterAction::BeginGeneration { generation: self.generation })?;
         while has_stale_reports(&self.world.tables).unwrap() {
@@ -77,6 +77,8 @@ impl History {
         }
         for agent in &mut self.agents {
             agent.target = state::target_number(&self.world.tables, &agent.name);
+            // A restore takes longer than an agent waits for the answer to a request.
+            agent.attempts.starting.clear();
             if are_machines_new {
                 agent.replace_with_data();
             }

@@ -113,7 +113,9 @@ impl History {
                 return Ok(());
             }
         }
-        Err("liveness: the cluster does not come to rest".into())
+        let busy = self.agents.iter().filter(|agent| agent.is_busy());
+        let busy = Vec::from_iter(busy.map(|agent| (&agent.name, agent.busy_workload())));
+        Err(format!("liveness: the cluster does not come to rest, and these work on: {busy:?}"))
     }
 
     /// Gives the agents, the gateways and the leader one turn each, and lets five seconds pass.

@@ -34,6 +34,14 @@ impl DesiredTarget {
         for (id, kept) in &mut self.kept {
             let release = if is_restored { before.release_of(id) } else { before.kept_release(id) };
             *kept = release.map(|release| DesiredRelease { healing: None, ..release.clone() });
+
+            // A service has ports for two instances. A restart needs the second one, and nothing
+            // else would end the release that was warm before the restore.
+            if let Some(kept) = kept
+                && let Some(AssignedBy::Restart(_)) = self.assigned_by.get(id)
+            {
+                kept.beside = None;
+            }
         }
     }
 

@@ -30,13 +30,17 @@ pub(super) fn restore(rejection: &RestoreRejection) -> Vec<Remedy> {
             Repeat::Migration(MigrationChoice::Skip),
             Repeat::Migration(MigrationChoice::Run),
         ],
-        DataUnlocated { service, .. } => {
+        DataUnlocated { suspect: Some(target), .. } => {
+            [target.remedies(), remedies![Repeat::AllowEmptyData]].concat()
+        }
+        DataUnlocated { service, suspect: None, .. } => {
             remedies![Step::ReconnectData(service.clone()), Repeat::AllowEmptyData]
         }
         DataUnconfirmed { deployment, service, target } => {
             let moving = |data| Remedy::MoveData {
                 deployment: deployment.clone(),
                 service: service.clone(),
+                from: None,
                 to: target.clone(),
                 data,
             };
@@ -45,6 +49,7 @@ pub(super) fn restore(rejection: &RestoreRejection) -> Vec<Remedy> {
         DataConflict { deployment, service } => remedies![Remedy::MoveData {
             deployment: deployment.clone(),
             service: service.clone(),
+            from: None,
             to: None,
             data: MovedData::Copied,
         }],
@@ -85,12 +90,13 @@ pub(super) fn placement(rejection: &PlacementRejection) -> Vec<Remedy> {
             Remedy::MoveData {
                 deployment: deployment.clone(),
                 service: service.clone(),
+                from: Some(target.clone()),
                 to: None,
                 data: MovedData::Copied,
             },
         ],
         KeepsAbsent(service) => {
-            remedies![Step::ReconnectData(service.clone()), Manage::RemoveAbsentTarget]
+            remedies![Step::ReconnectData(service.clone()), Manage::UncordonSomeTarget, Manage::RemoveAbsentTarget]
         }
         NotStopped { target, because: StillRuns::Assigned, .. } => {
             remedies![Remedy::Drain { target: target.clone(), allow_outage: true }]

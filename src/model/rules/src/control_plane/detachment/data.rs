@@ -1,20 +1,21 @@
 //! Decides whether a restored cluster knows well enough where a service's data is to start it.
 
 use swell_records::{
-    fleet::Target,
+    fleet::{Environment, Target, TargetByName},
     placement::BoundData,
     rejection::RuleError,
     release::Release,
-    restore::{Restore, RestoreRejection},
+    restore::{MissingTarget, Restore, RestoreRejection},
     rollout::Deployment,
-    tables::{ReadTables, key},
+    tables::{ReadTables, TablesError, key},
 };
 use swell_values::{
     check::{Check, is_enforced},
-    ids::ServiceName,
+    ids::{ServiceName, TargetName},
 };
 
 use super::{Difference, difference::differences};
+use crate::workload::placement;
 
 /// Refuses a release whose services could start empty, or on an outdated copy of their data.
 pub(crate) fn check_data_located<T: ReadTables>(
@@ -23,18 +24,18 @@ pub(crate) fn check_data_located<T: ReadTables>(
     release: &Release,
 ) -> Result<(), RuleError> {
     let Some(detachment) = &deployment.detached else { return Ok(()) };
-    let is_target_missing = differences(tables, deployment)?.iter().any(|found| {
-        matches!(found, Difference::Silent(_) | Difference::Strangers(_) | Difference::Outside(_))
-    });
+    let suspect = missing_target(tables, deployment)?.map(Box::new);
 
     for (name, _) in release.file.service.iter().filter(|(_, service)| !service.data.is_empty()) {
-        let unlocated =
-            RestoreRejection::DataUnlocated { deployment: deployment.id(), service: name.clone() };
-        if is_target_missing {
+        let unlocated = RestoreRejection::DataUnlocated {
+            deployment: deployment.id(),
+            service: name.clone(),
+            suspect: suspect.clone(),
+        };
+        if suspect.is_some() {
             return Err(unlocated.into());
         }
-        let is_running = detachment.services.get(name).is_some_and(|held| held.has_data);
-        if is_running {
+        if placement::is_data_kept(tables, deployment, name)? {
             continue;
         }
 
@@ -47,6 +48,50 @@ pub(crate) fn check_data_located<T: ReadTables>(
         }
     }
     Ok(())
+}
+
+/// The first target that may have data of a detached deployment, and that no deploy could reach.
+pub(crate) fn missing_target<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Option<MissingTarget>, TablesError> {
+    let mut held = deployment.detached.iter().flat_map(|detachment| detachment.services.values());
+    let has_data = held.any(|service| service.has_data);
+
+    for difference in differences(tables, deployment)? {
+        let missing = match difference {
+            Difference::Silent(sample) => sample.names.into_iter().next().map(MissingTarget::Silent),
+            Difference::Strangers(sample) => {
+                sample.names.into_iter().next().map(MissingTarget::Stranger)
+            }
+            Difference::Outside(sample) if has_data => match sample.names.into_iter().next() {
+                Some(name) => outside(tables, deployment, name)?,
+                None => None,
+            },
+            _ => None,
+        };
+        if missing.is_some() {
+            return Ok(missing);
+        }
+    }
+    Ok(None)
+}
+
+/// Why `name` is no member of the environment of `deployment`. None if that does not exist.
+fn outside<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    name: TargetName,
+) -> Result<Option<MissingTarget>, TablesError> {
+    let environment: Option<Environment> = tables.get(&key(deployment.environment.as_str()))?;
+    let known: Option<TargetByName> = tables.get(&key(name.as_str()))?;
+    let Some((environment, known)) = environment.zip(known) else { return Ok(None) };
+    let target: Option<Target> = tables.get(&key(known.index))?;
+    Ok(Some(if target.is_some_and(|target| target.is_drained) {
+        MissingTarget::Drained(name)
+    } else {
+        MissingTarget::Outside { target: name, labels: environment.selector }
+    }))
 }
 
 /// Accepts data that no instance reports, if it can only be what a person has put back.

@@ -47,6 +47,7 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
         surveyed: Default::default(),
         never_had_data: Default::default(),
         undeployed: Default::default(),
+        moved: Default::default(),
         awaited_gateways: gateways
             .into_iter()
             .filter(|gateway| !gateway.is_lost)

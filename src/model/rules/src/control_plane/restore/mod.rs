@@ -13,7 +13,7 @@
 mod access;
 pub(crate) mod apply;
 mod begin;
-mod survey;
+pub(crate) mod survey;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use swell_records::{
-    fleet::{TargetByName, is_member},
+    fleet::{RemovedTarget, TargetByName, is_member},
     lifecycle::ReleaseNumbers,
     rejection::RuleError,
     release::{Release, release_key},
@@ -13,14 +13,14 @@ use swell_records::{
         state::number_past,
     },
     rollout::Deployment,
-    tables::{Tables, key},
+    tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
 };
-use swell_values::ids::{DeploymentId, GatewayId};
+use swell_values::ids::{DeploymentId, GatewayId, TargetName};
 
 use crate::{
     context::{Context, invalid},
     control_plane::detachment::attach::{detach, flags_of},
-    workload::secret::lookup::Candidates,
+    workload::{fence, secret::lookup::Candidates},
 };
 
 /// The most unknown targets that a deployment remembers.
@@ -57,6 +57,9 @@ pub(super) fn target<T: Tables>(
         let has_data = held.services.values().any(|service| service.has_data);
         if has_data || !restore.undeployed.contains(id) {
             add_keeper(context, id, target, held)?;
+        }
+        if restore.moved.contains(&id.owner()) {
+            fence::around_late_target(context, id, target, held)?;
         }
     }
 
@@ -99,6 +102,9 @@ fn add_keeper<T: Tables>(
             }
         } else if detachment.services.len() < HELD_MAX {
             detachment.services.insert(name.clone(), service.clone());
+        }
+        if service.has_data && detachment.services.contains_key(name) {
+            detachment.data_holders.entry(name.clone()).or_default().insert(target);
         }
     }
     context.put_deployment(&mut deployment)
@@ -157,6 +163,7 @@ fn add_routed<T: Tables>(
         match context.tables.get::<TargetByName>(&key(name.as_str()))? {
             Some(known) if restore.surveyed.contains(known.index) => {}
             Some(known) => silent.push(known.index),
+            None if was_removed_since(context, name)? => {}
             None => strangers.push(name.clone()),
         }
     }
@@ -172,6 +179,36 @@ fn add_routed<T: Tables>(
     detachment.routed.extend(silent);
     detachment.newest_release = detachment.newest_release.max(sighting.newest_release);
     context.put_deployment(&mut deployment)
+}
+
+/// Whether a person has removed `name` from the restored cluster. An earlier removal does not count,
+/// because the target may have been admitted again after the backup.
+fn was_removed_since<T: Tables>(
+    context: &Context<'_, T>,
+    name: &TargetName,
+) -> Result<bool, RuleError> {
+    let removed: Option<RemovedTarget> = context.tables.get(&key(name.as_str()))?;
+    Ok(removed.is_some_and(|removed| removed.generation == context.cluster.generation))
+}
+
+/// Stops waiting for `name`, of which only gateways have told. Returns whether anything waited.
+pub(crate) fn forget_stranger<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &TargetName,
+) -> Result<bool, RuleError> {
+    if Restore::load(context.tables)?.is_none() {
+        return Ok(false);
+    }
+    let mut was_awaited = false;
+    for mut deployment in context.tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
+        if let Some(detachment) = &mut deployment.detached
+            && detachment.strangers.remove(name)
+        {
+            was_awaited = true;
+            context.put_deployment(&mut deployment)?;
+        }
+    }
+    Ok(was_awaited)
 }
 
 /// Reads a deployment that the fleet has, and detaches it if the state does not run it. Its

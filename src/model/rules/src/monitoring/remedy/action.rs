@@ -82,8 +82,8 @@ fn as_given(remedy: Remedy) -> Option<Action> {
             why: None,
         }
         .into(),
-        Remedy::MoveData { deployment, service, to, data } => {
-            let request = DataMove { deployment, service, from: None, to: to?, data, why: None };
+        Remedy::MoveData { deployment, service, from, to, data } => {
+            let request = DataMove { deployment, service, from, to: to?, data, why: None };
             PlacementAction::Move(request).into()
         }
         Remedy::Abort(rollout) => RolloutAction::Abort { rollout, why: None }.into(),

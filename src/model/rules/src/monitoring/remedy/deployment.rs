@@ -51,12 +51,11 @@ pub fn for_health<T: ReadTables>(
         if is_starting || !remedies.is_empty() && !has_outage {
             return Ok(remedies);
         }
-        let urgent = for_running(tables, deployment, health)?;
-        // A fix would wait for the same approval or freeze.
-        if urgent.first() == Some(&Step::PushFix.into()) {
-            return Ok(joined(remedies, urgent));
-        }
-        return Ok(joined(urgent, remedies));
+        // A fix would wait for the same approval or freeze, so those come before it.
+        let mut urgent = for_running(tables, deployment, health)?;
+        let fix = urgent.iter().position(|remedy| *remedy == Step::PushFix.into());
+        let from_fix = urgent.split_off(fix.unwrap_or(urgent.len()));
+        return Ok(joined(joined(urgent, remedies), from_fix));
     }
 
     if deployment.stable.is_some() {

@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use swell_records::{
     cluster::Cluster,
     fleet::{
-        Environment, Target, TargetByName, cordoned_of, is_member, lost_of,
+        Environment, Target, TargetByName, cordoned_of, lost_of,
         observation::{Observation, observation_key},
         observed::running_on,
     },
@@ -19,10 +19,10 @@ use swell_records::{
 };
 use swell_values::ids::{EnvironmentName, ReleaseId, ServiceName, TargetName};
 
-use super::targets::{add_target, away, destinations, first_of, move_data};
+use super::targets::{add_target, away, destinations, first_of, move_data, put_data};
 use crate::{
     monitoring::{failing_requests::Advice, health::DeploymentHealth},
-    rollout::way_back::way_back,
+    rollout::way_back::{is_accepted, way_back},
 };
 
 /// The most cordoned targets that are read in the search for a drained one.
@@ -111,15 +111,12 @@ pub(super) fn for_shortfall<T: ReadTables>(
             vec![Remedy::Uncordon(target.clone())]
         }
         Shortfall::DataAway { target, absence: Absence::NotSelected } => {
-            let label = Remedy::Label { target: target.clone(), labels };
-            if !serves_another_environment(tables, target, environment)? {
-                return Ok(vec![label]);
+            if !is_needed_as_it_is(tables, target, &labels)? {
+                return Ok(vec![Remedy::Label { target: target.clone(), labels }]);
             }
-            // Other labels could take the target from what it runs now, so the data moves first.
-            let mut remedies = move_data(tables, deployment, service, None)?;
-            // A new target may not help: a service that runs everywhere gets new data there.
-            let can_move = matches!(remedies.first(), Some(Remedy::MoveData { .. }));
-            remedies.insert(usize::from(can_move), label);
+            // Two deployments would take the target from each other in turn, so the data moves.
+            let mut remedies = move_data(tables, deployment, service, Some(target.clone()))?;
+            remedies.push(Remedy::Label { target: target.clone(), labels });
             remedies
         }
         Shortfall::DataAway { target, absence: Absence::Lost } => away(target.clone(), true),
@@ -127,21 +124,33 @@ pub(super) fn for_shortfall<T: ReadTables>(
     })
 }
 
-fn serves_another_environment<T: ReadTables>(
+/// Whether `labels` would take the target `name` from an environment that it serves, or from a
+/// service that has data on it.
+fn is_needed_as_it_is<T: ReadTables>(
     tables: &T,
     name: &TargetName,
-    environment: &EnvironmentName,
+    labels: &BTreeMap<String, String>,
 ) -> Result<bool, TablesError> {
     let Some(TargetByName { index, .. }) = tables.get(&key(name.as_str()))? else {
         return Ok(false);
     };
-    let running = running_on(tables, index)?;
-    Ok(!is_member(tables, environment, index)?
-        && running.iter().any(|other| other.environment != *environment))
+    for id in running_on(tables, index)? {
+        let mut select = BTreeMap::new();
+        for entry in Deployment::load(tables, &id)?.placement.services {
+            if entry.demand.has_data && entry.placed.on(index) > 0 {
+                select.extend(entry.demand.select);
+            }
+        }
+        let needed = wanted_labels(tables, &id.environment, select)?;
+        if needed.iter().any(|(name, value)| labels.get(name).is_some_and(|new| new != value)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The labels that a target needs to be in `environment`, together with those of `select`.
-pub(super) fn wanted_labels<T: ReadTables>(
+fn wanted_labels<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,
     mut select: BTreeMap<String, String>,
@@ -183,7 +192,7 @@ fn for_broken_target<T: ReadTables>(
     let failure = seen.and_then(|seen| seen.report.failure);
 
     if let Some(service) = failure.as_ref().and_then(|failure| failure.missing_data.as_ref()) {
-        return move_data(tables, deployment, service, Some(name));
+        return Ok(put_data(deployment, service, None, name));
     }
     if deployment.running_rollout().is_some() || deployment.quarantine_of_stable().is_some() {
         return Ok(Vec::new());
@@ -202,7 +211,7 @@ fn for_broken_target<T: ReadTables>(
     // A drain only stops an instance that has data, or that no other target could take over.
     let has_data =
         deployment.placement.data.values().any(|data| data.owners().contains(target.index));
-    let mut is_replaceable = !has_data;
+    let mut is_replaceable = !has_data && !target.is_drained;
     for service in health.services.keys() {
         let others = destinations(tables, deployment, service)?;
         is_replaceable &= others.iter().any(|other| other != target.index);
@@ -254,6 +263,8 @@ pub(super) fn for_releases<T: ReadTables>(
         Advice::UndoFlag(flag) => vec![Remedy::UndoFlag { deployment: id, flag }],
         Advice::FindSharedCause => vec![Step::FindSharedCause.into(), logs],
         Advice::DeployFix { .. } => vec![Step::PushFix.into(), logs],
+        // A reboot explains failed requests, but hardly an instance that keeps failing.
+        Advice::AwaitReboot if has_crashes => [vec![logs], go_back(tables, deployment)?].concat(),
         // A broken accessory has remedies of its own, and one that has restarted needs none.
         Advice::CheckAccessory(_)
         | Advice::AwaitWatch(_)
@@ -291,6 +302,9 @@ fn after_failed_rollback<T: ReadTables>(
     let mut used = Vec::new();
     for past in tries.filter(|past| past.end == RolloutState::Failed) {
         let Some(rollback) = Rollout::load(tables, past.rollout)? else { return Ok(remedies) };
+        if !is_accepted(tables, deployment, &rollback.release)? {
+            return Ok(remedies);
+        }
         if !rollback.has_reached_none() {
             used.push(rollback);
         } else if used.is_empty() {

@@ -3,36 +3,35 @@
 
 use swell_records::{
     accessory::AccessoryRejection,
-    fleet::{TargetByName, cordoned_of, members},
+    fleet::{cordoned_of, lost_of, members},
     pipeline::Pipeline,
-    placement::PlacementRejection,
+    placement::{Absence, Shortfall},
     protection::ProtectionRejection,
-    rejection::{Rejection, RuleError},
+    rejection::{InvalidValue, Rejection, RuleError},
     release::{Release, release_key},
     remedy::{Look, Manage, Remedy, Step},
     restore::{Consent, RestoreRejection},
     rollout::{
         Deployment, EndReason, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState,
-        accessories_of,
     },
-    tables::{ReadTables, TablesError, key},
+    tables::{ReadTables, Tables, TablesError, key, overlay::Overlay},
 };
 use swell_values::{
-    ids::{DeploymentId, ReleaseId, TargetName},
+    ids::{DeploymentId, ReleaseId},
     subject::Subject,
 };
 
 use super::{
-    running::{for_shortfall, wanted_labels},
-    targets::{away, first_of, move_data},
+    running::for_shortfall,
+    targets::{first_of, move_data, put_data},
 };
 use crate::{
     artifact::release::default::default_release,
-    control_plane::detachment::{Comparison, Difference, data::check_data_located},
-    rollout::blame::targets_to_blame,
+    control_plane::detachment::{Comparison, Difference, data::{check_data_located, missing_target}},
+    rollout::blame::{broken_targets, targets_to_blame},
     rollout::planning::check_plannable,
     workload::accessory::{awaits_owner, defining_release},
-    workload::placement::place,
+    workload::placement::{place, rollouts::check_lower_count},
 };
 
 /// What ends the detachment of `deployment`, once its accessories serve.
@@ -78,29 +77,18 @@ fn before_start<T: ReadTables>(
     deployment: &Deployment,
     comparison: &Comparison,
 ) -> Result<Vec<Remedy>, TablesError> {
+    if let Some(missing) = missing_target(tables, deployment)? {
+        return Ok(missing.remedies());
+    }
     for difference in &comparison.differences {
-        match difference {
-            Difference::Silent(targets) if !targets.names.is_empty() => {
-                return Ok(away(targets.names[0].clone(), true));
-            }
-            Difference::Strangers(targets) if !targets.names.is_empty() => {
-                let join = Step::JoinAgain(targets.names[0].clone());
-                return Ok(vec![join.into(), Remedy::start(&deployment.id(), Consent::default())]);
-            }
-            Difference::Outside(targets)
-                if has_data(deployment) && !comparison.lacks_environment =>
-            {
-                let Some(name) = targets.names.first() else { continue };
-                return bring_into_environment(tables, deployment, name);
-            }
-            Difference::Data { service, reported, .. } => {
-                let mut remedies =
-                    move_data(tables, deployment, service, reported.names.first().cloned())?;
-                // The data is there, so there is nothing to give up.
-                remedies.truncate(1);
-                return Ok(remedies);
-            }
-            _ => {}
+        if let Difference::Data { service, bound, reported } = difference
+            && let Some(target) = reported.names.first()
+        {
+            let from = bound.names.first().cloned();
+            let mut remedies = put_data(deployment, service, from, target.clone());
+            // The data is there, so there is nothing to give up.
+            remedies.truncate(1);
+            return Ok(remedies);
         }
     }
 
@@ -112,32 +100,13 @@ fn before_start<T: ReadTables>(
             service,
             target,
             ..
-        }))) => move_data(tables, deployment, &service, target),
+        }))) => match target {
+            Some(target) => Ok(put_data(deployment, &service, None, target)),
+            None => move_data(tables, deployment, &service, None),
+        },
         Err(RuleError::Tables(error)) => Err(error),
         _ => Ok(Vec::new()),
     }
-}
-
-fn has_data(deployment: &Deployment) -> bool {
-    let mut services = deployment.detached.iter().flat_map(|it| it.services.values());
-    services.any(|service| service.has_data)
-}
-
-/// Makes `name` a member again. It may hold data, which no deploy can use while it is outside.
-fn bring_into_environment<T: ReadTables>(
-    tables: &T,
-    deployment: &Deployment,
-    name: &TargetName,
-) -> Result<Vec<Remedy>, TablesError> {
-    let known: Option<TargetByName> = tables.get(&key(name.as_str()))?;
-    let target = first_of(tables, &known.map(|known| known.index).into_iter().collect())?;
-    let remedy = if target.is_some_and(|target| target.is_drained) {
-        Remedy::Uncordon(name.clone())
-    } else {
-        let labels = wanted_labels(tables, &deployment.environment, Default::default())?;
-        Remedy::Label { target: name.clone(), labels }
-    };
-    Ok(vec![remedy, Remedy::Undeploy(deployment.id())])
 }
 
 /// The application's release that is known to have run, and that may run again. None if the fleet
@@ -201,28 +170,32 @@ fn start<T: ReadTables>(
     let mut failed = None;
     let mut is_too_large = false;
     for source in known.into_iter().chain(newer) {
-        let mut obstacles = for_unplaced_accessory(tables, deployment, &source)?;
+        let accessory = deployment.pipeline.accessory();
+        is_too_large =
+            accessory.is_none() && source.file.check_size_in(&deployment.environment).is_err();
+        if is_too_large || accessory.is_some_and(|it| !source.file.accessory.contains_key(&it)) {
+            continue;
+        }
+
+        let again = start_from(tables, deployment, &source)?;
+        let remedies = match last_try(tables, deployment, &source)? {
+            Some(rollout) => match after_try(tables, deployment, &rollout, again)? {
+                Some(remedies) => remedies,
+                None => {
+                    failed = Some(rollout.id);
+                    continue;
+                }
+            },
+            None if deployment.is_quarantined(&source.id) => continue,
+            None => vec![again],
+        };
+
+        // Whatever happened to the last try, the next one needs targets first.
+        let mut obstacles = for_unplaced_accessories(tables, deployment, &source)?;
         if obstacles.is_empty() && !deployment.pipeline.is_accessory() {
             obstacles = for_refused_plan(tables, deployment, &source.id)?;
         }
-        if !obstacles.is_empty() {
-            return Ok(obstacles);
-        }
-
-        is_too_large = !deployment.pipeline.is_accessory()
-            && source.file.check_size_in(&deployment.environment).is_err();
-        if is_too_large {
-            continue;
-        }
-        let again = start_from(tables, deployment, &source)?;
-        match last_try(tables, deployment, &source)? {
-            Some(rollout) => match after_try(tables, deployment, &rollout, again)? {
-                Some(remedies) => return Ok(remedies),
-                None => failed = Some(rollout.id),
-            },
-            None if deployment.is_quarantined(&source.id) => {}
-            None => return Ok(vec![again]),
-        }
+        return Ok(if obstacles.is_empty() { remedies } else { obstacles });
     }
     Ok(match failed {
         _ if is_too_large => vec![Step::ShrinkRelease.into()],
@@ -300,22 +273,26 @@ fn after_try<T: ReadTables>(
     if deployment.is_quarantined(&rollout.release) {
         return Ok(None);
     }
-    let Some(reason @ RollbackReason::Verdict { .. }) = &rollout.rollback_reason else {
-        return Ok(Some(vec![again]));
+    let blamed = match &rollout.rollback_reason {
+        Some(reason @ RollbackReason::Verdict { .. }) => targets_to_blame(rollout, reason),
+        // A failure pauses a rollout that cannot go back by itself, until a person aborts it.
+        Some(_) if !rollout.failures.is_empty() => broken_targets(rollout),
+        _ => return Ok(Some(vec![again])),
     };
 
-    for failed in &rollout.failures {
+    for failed in rollout.failures.iter().filter(|failed| !failed.reverting) {
         let Some(service) = &failed.failure.missing_data else { continue };
         // A move gives the binding the number of its command.
         let binding = deployment.placement.binding(service, failed.target);
         if binding.is_none_or(|binding| binding.number > rollout.revision) {
             return Ok(Some(vec![again]));
         }
-        let target = first_of(tables, &[failed.target].into())?.map(|target| target.info.name);
-        return move_data(tables, deployment, service, target).map(Some);
+        return Ok(Some(match first_of(tables, &[failed.target].into())? {
+            Some(target) => put_data(deployment, service, None, target.info.name),
+            None => move_data(tables, deployment, service, None)?,
+        }));
     }
 
-    let blamed = targets_to_blame(rollout, reason);
     if blamed.is_empty() {
         return Ok(None);
     }
@@ -351,10 +328,10 @@ fn after_refusal<T: ReadTables>(
                 _ => Ok(Some(vec![again])),
             }
         }
-        AccessoryRejection::StartsEmpty { accessory, .. }
-            if !Deployment::load(tables, accessory)?.is_in_use() =>
-        {
-            Ok(Some(rejection.remedies()))
+        AccessoryRejection::StartsEmpty { .. } => {
+            // The doubt may be gone by now, so the accessory's own command has to ask again.
+            let start = for_doubted_accessory(tables, deployment, release)?;
+            Ok(Some(if start.is_empty() { vec![again] } else { start }))
         }
         _ => Ok(Some(vec![again])),
     }
@@ -373,7 +350,7 @@ fn for_doubted_accessory<T: ReadTables>(
         let id = DeploymentId::new(&pipeline, &deployment.environment);
         let accessory = Deployment::load(tables, &id)?;
         if accessory.stable.is_none() && accessory.open_rollouts().next().is_none() {
-            return Ok(vec![start_from(tables, &accessory, &source)?]);
+            return start(tables, &accessory, Some(source));
         }
     }
     Ok(Vec::new())
@@ -400,28 +377,42 @@ fn for_refused_plan<T: ReadTables>(
             let deploy = Remedy::DeployFrom { deployment: deployment.id(), from };
             Ok(if is_ahead { vec![deploy] } else { Vec::new() })
         }
-        Rejection::Placement(refusal) if matches!(*refusal, PlacementRejection::KeepsAbsent(_)) => {
-            for_unplaced(tables, deployment, release)
-        }
+        Rejection::Placement(_)
+        | Rejection::NoTargets(_)
+        | Rejection::InvalidValue(
+            InvalidValue::TargetsWithdrawn(_) | InvalidValue::NoSelectedTarget { .. },
+        ) => for_unplaced(tables, deployment, release),
         _ => Ok(Vec::new()),
     }
 }
 
-/// Like [`for_unplaced`], for an accessory of `source` whose last start was canceled.
-fn for_unplaced_accessory<T: ReadTables>(
+/// Like [`for_unplaced`], for the accessories that a start of `deployment` from `source` starts.
+fn for_unplaced_accessories<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     source: &Release,
 ) -> Result<Vec<Remedy>, TablesError> {
-    for accessory in accessories_of(tables, &deployment.id().owner())? {
-        let name = accessory.pipeline.accessory();
-        let is_needed = name.is_some_and(|name| source.file.accessory.contains_key(&name));
-        if let Some(last) = accessory.history.first()
-            && last.end == RolloutState::Canceled
-            && accessory.stable.is_none()
-            && is_needed
-        {
-            return for_unplaced(tables, &accessory, &last.release);
+    for name in source.file.accessory.keys() {
+        let Ok(pipeline) = source.id.pipeline.with_accessory(name) else { continue };
+        let accessory =
+            Deployment::load(tables, &DeploymentId::new(&pipeline, &deployment.environment))?;
+        let starts = if deployment.pipeline.is_accessory() {
+            deployment.pipeline == pipeline
+        } else {
+            accessory.stable.is_none() && accessory.open_rollouts().next().is_none()
+        };
+        let Some(file) = source.file.of_accessory(name, &deployment.environment) else { continue };
+        if !starts {
+            continue;
+        }
+
+        // An accessory gets its release only with its rollout, so this supposes one.
+        let release = Release { id: ReleaseId { pipeline, number: 0 }, file, ..source.clone() };
+        let mut supposed = Overlay::new(tables);
+        supposed.put(&release)?;
+        let obstacles = for_unplaced(&supposed, &accessory, &release.id)?;
+        if !obstacles.is_empty() {
+            return Ok(obstacles);
         }
     }
     Ok(Vec::new())
@@ -438,10 +429,12 @@ fn for_unplaced<T: ReadTables>(
     let placed = Deployment { placement, ..deployment.clone() };
     for entry in &placed.placement.services {
         let targets = entry.placed.targets();
-        if let Some(shortfall) = &entry.shortfall
-            && (targets.is_empty() || entry.demand.has_data)
-        {
-            return for_shortfall(tables, &placed, &entry.service, shortfall);
+        if let Some(shortfall) = &entry.shortfall {
+            let is_refused = check_lower_count(&deployment.placement, entry).is_err()
+                || matches!(shortfall, Shortfall::DataAway { absence: Absence::NotSelected, .. });
+            if is_refused || (&targets - lost_of(tables, &targets)?).is_empty() {
+                return for_shortfall(tables, &placed, &entry.service, shortfall);
+            }
         }
         if cordoned_of(tables, &targets)? == targets
             && let Some(target) = first_of(tables, &targets)?

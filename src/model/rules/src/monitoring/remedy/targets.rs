@@ -29,32 +29,50 @@ pub(super) fn away(target: TargetName, is_lost: bool) -> Vec<Remedy> {
     remedies
 }
 
-/// The remedies for a service that lacks its data: a person puts the data on the target `to`, or
-/// else gives it up. Without `to`, this chooses a target that can run the service.
+/// The remedies for a service that lacks its data on `target`: a person puts the data there, or
+/// else gives it up.
+pub(super) fn put_data(
+    deployment: &Deployment,
+    service: &ServiceName,
+    from: Option<TargetName>,
+    target: TargetName,
+) -> Vec<Remedy> {
+    // Naming the source is needless, and longer to type, if there is only one.
+    let homes = deployment.placement.data.get(service).map_or(0, |data| data.targets().len());
+    let moving = |data| Remedy::MoveData {
+        deployment: deployment.id(),
+        service: service.clone(),
+        from: from.clone().filter(|_| homes > 1),
+        to: Some(target.clone()),
+        data,
+    };
+    vec![moving(MovedData::Copied), moving(MovedData::Empty)]
+}
+
+/// Like [`put_data`], for data that needs a new home. `from` is None if its target was removed.
 pub(super) fn move_data<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     service: &ServiceName,
-    to: Option<TargetName>,
+    from: Option<TargetName>,
 ) -> Result<Vec<Remedy>, TablesError> {
-    let to = match to {
-        Some(to) => to,
-        None => match first_of(tables, &destinations(tables, deployment, service)?)? {
-            Some(target) => target.info.name,
-            None => {
-                let entry = deployment.placement.entries(service).next();
-                let select = entry.map(|entry| entry.demand.select.clone()).unwrap_or_default();
-                return Ok(vec![add_target(&deployment.environment, select)]);
-            }
-        },
-    };
-    let moving = |data| Remedy::MoveData {
-        deployment: deployment.id(),
-        service: service.clone(),
-        to: Some(to.clone()),
-        data,
-    };
-    Ok(vec![moving(MovedData::Copied), moving(MovedData::Empty)])
+    if let Some(to) = first_of(tables, &destinations(tables, deployment, service)?)? {
+        return Ok(put_data(deployment, service, from, to.info.name));
+    }
+
+    // A service that runs on every target would start new data on an added one, which could then
+    // take no other. So it needs a count first.
+    let data = deployment.placement.data.get(service);
+    if let Some(data) = data.filter(|data| data.count == 0 && data.targets().len() > 1)
+        && deployment.stable.is_some()
+    {
+        let instances = u32::try_from(data.targets().len()).unwrap_or(u32::MAX);
+        let service = service.clone();
+        return Ok(vec![Remedy::Scale { deployment: deployment.id(), service, instances }]);
+    }
+    let entry = deployment.placement.entries(service).next();
+    let select = entry.map(|entry| entry.demand.select.clone()).unwrap_or_default();
+    Ok(vec![add_target(&deployment.environment, select)])
 }
 
 /// The connected targets that could take an instance of `service`, and have none of its data.

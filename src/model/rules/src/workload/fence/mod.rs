@@ -24,19 +24,20 @@ use std::collections::BTreeMap;
 use roaring::RoaringBitmap;
 use swell_records::{
     fleet::{
-        LostTargets, TARGET_GRACE, Target,
+        LostTargets, ObservedSets, TARGET_GRACE, Target,
         chunk::chunk_of,
         existing_of, members,
         observation::{AssignedBy, InstanceState, Observation, Progress, observation_key},
     },
-    placement::{Fence, OldCopy},
+    placement::{BoundData, Fence, OldCopy},
     rejection::RuleError,
+    restore::HeldRelease,
     rollout::{Deployment, accessories_of, deployment_key},
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 use swell_values::{
     check::{Check, is_enforced},
-    ids::{AgentId, DeploymentId, ServiceName},
+    ids::{AgentId, DeploymentId, ServiceName, TargetName},
     units::Timestamp,
 };
 use swell_wire::protocol::SILENCE_MAX;
@@ -73,22 +74,80 @@ pub(crate) fn around_old_copy<T: Tables>(
 
     let callers = members(context.tables, &deployment.environment)? | old_home;
     for user in &mut users {
-        raise(user, &callers, context.index);
+        // A target that has left the environment may not have stopped yet. If it returned in time,
+        // it would take its draining instances back, with their connections.
+        let targets = &callers | not_stopped(context, user)?;
+        raise(user, &targets, context.index);
     }
     Ok(users)
+}
+
+/// The targets, in any environment, whose last report does not say that `deployment` has stopped.
+fn not_stopped<T: Tables>(
+    context: &Context<'_, T>,
+    deployment: &Deployment,
+) -> Result<RoaringBitmap, TablesError> {
+    let mut all = RoaringBitmap::new();
+    all.insert_range(0..context.cluster.next_target);
+    let stopped = ObservedSets::of(context.tables, &deployment.id(), &all)?.settled_on(None);
+    Ok(all - stopped)
 }
 
 /// Fences a removed target that has joined again. Its reports were deleted with it, so it may run
 /// anything.
 pub(crate) fn around_returned_target<T: Tables>(
     context: &mut Context<'_, T>,
+    name: &TargetName,
     target: u32,
 ) -> Result<(), RuleError> {
     for mut deployment in context.tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         raise(&mut deployment, &[target].into(), context.index);
+
+        // Data that has moved away from it is outdated under its new number too.
+        for copy in &deployment.old_copies {
+            if let Some(data) = deployment.placement.data.get_mut(&copy.service)
+                && copy.name == *name
+                && copy.moved_at.is_some()
+            {
+                data.vacated.insert(target);
+            }
+        }
         context.put_deployment(&mut deployment)?;
     }
     Ok(())
+}
+
+/// Fences a target that says only now what it `held` before a restore, although a person has moved
+/// the application's data since. That move could not know of the target.
+pub(crate) fn around_late_target<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: &DeploymentId,
+    target: u32,
+    held: &HeldRelease,
+) -> Result<(), RuleError> {
+    let mut deployment = context.deployment(&id.environment, &id.pipeline)?;
+    if !deployment.is_in_use() {
+        return Ok(());
+    }
+
+    let has_new_home = deployment.detached.as_ref().is_none_or(|it| it.has_deploy_started);
+    for (service, _) in held.services.iter().filter(|(_, service)| service.has_data) {
+        // Until a deploy starts the data elsewhere, this copy may well be the current one. It keeps
+        // running, and the conflict asks a person to decide.
+        let data = deployment.placement.data.get_mut(service);
+        let is_old = |data: &&mut BoundData| {
+            data.vacated.contains(target) || has_new_home && data.on(target).is_none()
+        };
+        let Some(data) = data.filter(is_old) else { return Ok(()) };
+        data.vacated.insert(target);
+        if let Some(target) = context.tables.get::<Target>(&key(target))? {
+            let moved_at = Some(context.at);
+            let copy = OldCopy { moved_at, ..old_copy(context, service, &target, None)? };
+            remember(&mut deployment.old_copies, copy);
+        }
+    }
+    raise(&mut deployment, &[target].into(), context.index);
+    context.put_deployment(&mut deployment)
 }
 
 fn raise(deployment: &mut Deployment, targets: &RoaringBitmap, number: u64) {
@@ -143,22 +202,34 @@ pub(crate) fn note_old_copy<T: Tables>(
         return Ok(());
     }
 
-    let agent = seen.as_ref().map(|seen| &seen.origin.agent);
-    let copies = &mut deployment.old_copies;
-    copies.retain(|copy| copy.service != *service || !copy.is_on(target.index, agent));
-    if copies.len() == OLD_COPIES_MAX {
-        copies.remove(0);
-    }
-    copies.push(OldCopy {
+    let agent = seen.map(|seen| seen.origin.agent);
+    remember(&mut deployment.old_copies, old_copy(context, service, target, agent)?);
+    Ok(())
+}
+
+fn old_copy<T: Tables>(
+    context: &Context<'_, T>,
+    service: &ServiceName,
+    target: &Target,
+    agent: Option<AgentId>,
+) -> Result<OldCopy, TablesError> {
+    Ok(OldCopy {
         service: service.clone(),
         target: target.index,
         name: target.info.name.clone(),
-        agent: agent.cloned(),
+        agent,
         silent_since: silent_since(context.tables, target.index, context.at)?,
         moved_at: None,
         stopped_at: None,
-    });
-    Ok(())
+    })
+}
+
+fn remember(copies: &mut Vec<OldCopy>, new: OldCopy) {
+    copies.retain(|copy| copy.service != new.service || !copy.is_on(new.target, new.agent.as_ref()));
+    if copies.len() == OLD_COPIES_MAX {
+        copies.remove(0);
+    }
+    copies.push(new);
 }
 
 /// A time at which the servers still heard from a target that is now disconnected.

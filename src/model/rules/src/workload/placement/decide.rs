@@ -22,6 +22,7 @@ use super::{
     assigned::services_of,
     bind::{self, Selector},
     pool::Pool,
+    restored::data_holders,
     spread::{Spread, offset_of},
 };
 use crate::workload::{
@@ -265,6 +266,9 @@ impl<T: ReadTables> Placer<'_, T> {
         let mut data = own.or_else(|| self.inherited(service)).unwrap_or_default();
         // After a restore, targets may hold data that the state does not know.
         data.bind(&self.reported.service(&service.name).with_data);
+        if data.groups.is_empty() {
+            data.bind(&data_holders(self.tables, self.deployment, &service.name)?);
+        }
 
         let bound = match spread {
             Some(spread) => {

@@ -37,6 +37,6 @@ pub use self::{
 pub(crate) use self::{
     decide::{due_moves, live_services, place},
     reported::Reported,
-    restored::{after_undeploy, homes},
+    restored::{after_undeploy, homes, is_data_kept},
     running::running,
 };

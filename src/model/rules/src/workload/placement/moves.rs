@@ -9,12 +9,13 @@ use swell_records::{
     },
     placement::{Binding, BoundData, DataMove, MovedData, PlacementRejection, StillRuns},
     rejection::{InvalidValue, RuleError},
+    restore::Restore,
     rollout::Deployment,
     tables::{ReadTables, Tables, TablesError, key},
 };
 use swell_values::{ids::ServiceName, subject::Subject, units::Timestamp};
 
-use super::{Reported, live_services, pool::Pool, update};
+use super::{Reported, live_services, pool::Pool, restored::data_holders, update};
 use crate::{context::Context, workload::fence};
 
 pub(super) fn apply<T: Tables>(
@@ -55,6 +56,7 @@ pub(super) fn apply<T: Tables>(
         if let Some(detachment) = &mut deployment.detached {
             detachment.confirmed_data.insert(service.clone());
         }
+        end_keeping(context.tables, &mut deployment, &service)?;
         context
             .event(subject.clone(), EventKind::EnvironmentDataMoved)
             .moved(former.as_ref().map_or("", |former| former.info.name.as_str()), &to.info.name)
@@ -68,8 +70,28 @@ pub(super) fn apply<T: Tables>(
             context.put_deployment(&mut user)?;
         }
     }
+    if from != to.index
+        && let Some(mut restore) = Restore::load(context.tables)?
+    {
+        restore.moved.insert(id.owner());
+        context.tables.put(&restore)?;
+    }
     update::deployment(context, &mut deployment)?;
     Ok(subject)
+}
+
+/// Takes the release from before a restore away from the targets that keep trying to start
+/// `service` on data which is not bound. One that succeeded later would run beside the new home.
+fn end_keeping<T: ReadTables>(
+    tables: &T,
+    deployment: &mut Deployment,
+    service: &ServiceName,
+) -> Result<(), TablesError> {
+    let bound = deployment.placement.data.get(service).map(BoundData::targets).unwrap_or_default();
+    let unbound = data_holders(tables, deployment, service)? - bound;
+    let running = Reported::of(tables, &deployment.id(), &unbound)?.service(service).with_data;
+    deployment.keepers -= connected_of(tables, &(unbound - running))?;
+    Ok(())
 }
 
 /// Notes when the copy on `from` became the old one. A copy on `to` is the current one again.
@@ -103,7 +125,7 @@ fn source<T: Tables>(
     let owners = data.owners();
     if let Some(name) = &request.from {
         let from = context.target(name)?.index;
-        if !owners.contains(from) {
+        if data.on(from).is_none() {
             return Err(InvalidValue::SourceWithoutData {
                 service: request.service.clone(),
                 target: name.clone(),
@@ -148,22 +170,26 @@ fn check_stopped<T: ReadTables>(
     let reported = Reported::of(tables, &deployment.id(), &[from.index].into())?.service(service);
     let mut entries = deployment.placement.entries(service);
     let is_placed = entries.any(|entry| entry.running().on(from.index) > 0);
+    let is_connected = !connected_of(tables, &[from.index].into())?.is_empty();
 
     let binding = deployment.placement.binding(service, from.index);
     let was_move_in_vain = binding.is_some_and(|binding| binding.number > 0)
         && !reported.targets.is_empty()
         && reported.with_data.is_empty()
-        && !connected_of(tables, &reported.targets)?.is_empty();
+        && is_connected;
 
     let may_run = if from.index == to || was_move_in_vain {
         // The instance is refused its directory, because that was lost or never copied.
         !reported.serving.is_empty()
     } else {
-        !reported.targets.is_empty() || is_placed && !deployment.is_detached()
+        // The placement of a detached deployment is that of the backup, and assigns nothing until a
+        // rollout runs. But only a connected target has said all that it kept from before.
+        let is_assigned = is_placed && (!deployment.is_detached() || deployment.rollout.is_some());
+        !reported.targets.is_empty() || is_assigned || deployment.is_detached() && !is_connected
     };
     if may_run {
         let target = from.info.name.clone();
-        let because = if connected_of(tables, &[from.index].into())?.is_empty() {
+        let because = if !is_connected {
             StillRuns::Unreachable
         } else if is_placed || deployment.is_detached() {
             StillRuns::Assigned

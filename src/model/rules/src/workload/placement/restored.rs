@@ -96,6 +96,33 @@ pub fn data_targets<T: ReadTables>(
     Ok(if reported.is_empty() { bound } else { Some(reported | silent) })
 }
 
+/// Whether a target of a detached deployment has said that it keeps the data of `service`, and a
+/// deploy would use that data.
+pub(crate) fn is_data_kept<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+) -> Result<bool, TablesError> {
+    let running = reported_anywhere(tables, deployment)?.service(service).with_data;
+    let mut holders = (running | data_holders(tables, deployment, service)?) - &deployment.fence.targets;
+    if let Some(data) = deployment.placement.data.get(service) {
+        holders &= data.targets();
+    }
+    Ok(!holders.is_empty())
+}
+
+/// The existing targets that had an instance of `service` with data when the cluster was restored.
+pub(super) fn data_holders<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+) -> Result<RoaringBitmap, TablesError> {
+    match deployment.detached.as_ref().and_then(|it| it.data_holders.get(service)) {
+        Some(holders) => existing_of(tables, holders),
+        None => Ok(RoaringBitmap::new()),
+    }
+}
+
 /// What remains of a placement when its deployment stops. The reports of a detached deployment are
 /// the last trace of data that the backup did not know, so that data is bound now.
 pub(crate) fn after_undeploy<T: ReadTables>(

@@ -4,6 +4,7 @@
 use roaring::RoaringBitmap;
 use swell_pipeline_file::Service;
 use swell_records::{
+    fleet::Environment,
     placement::{Absence, PlacedService, Placement, PlacementRejection, Shortfall},
     rejection::{InvalidValue, RuleError},
     release::Release,
@@ -16,6 +17,7 @@ use super::assigned::services_of;
 
 /// Rejects a release that `placement` leaves without a service, through the release's own settings.
 pub(crate) fn check_placeable(
+    environment: &Environment,
     deployment: &Deployment,
     placement: &Placement,
     release: &Release,
@@ -26,11 +28,13 @@ pub(crate) fn check_placeable(
         let is_new = deployment.placement.entry(service, settings).is_none();
         match &entry.shortfall {
             Some(Shortfall::DataAway { target, absence: Absence::NotSelected }) if is_new => {
+                let mut select = settings.select.clone();
+                select.extend(environment.selector.clone());
                 return Err(PlacementRejection::DataNotSelected {
                     deployment: deployment.id(),
                     service: service.clone(),
                     target: target.clone(),
-                    select: settings.select.clone(),
+                    select,
                 }
                 .into());
             }
@@ -50,7 +54,7 @@ pub(crate) fn check_placeable(
 }
 
 /// Rejects a count that stops a bound instance while it keeps one that is away.
-pub(super) fn check_lower_count(
+pub(crate) fn check_lower_count(
     before: &Placement,
     after: &PlacedService,
 ) -> Result<(), RuleError> {
