@@ -124,7 +124,8 @@ impl Ledger {
             // Until a deploy has started, a copy of which a restored cluster did not know is no old
             // one. It is a conflict, which a person has to settle.
             let is_left = agent.target.is_some_and(|target| data.vacated.contains(target));
-            let is_settled = deployment.detached.as_ref().is_none_or(|it| it.has_deploy_started);
+            let keeps = agent.target.is_some_and(|it| deployment.keeps(it) && data.on(it).is_some());
+            let is_settled = (deployment.stable.is_some() || deployment.rollout.is_some()) && !keeps;
             let runs = agent.instances_of(&request.deployment).iter().any(|one| one.has_data);
             if runs && !is_left && !is_settled {
                 continue;

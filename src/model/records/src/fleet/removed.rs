@@ -9,6 +9,8 @@ use crate::tables::{Key, Record, Table, key};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedTarget {
     pub name: TargetName,
+    /// The number that it had. None if a restored cluster knew it only from gateways.
+    pub index: Option<u32>,
     /// The generation of the cluster that removed it.
     pub generation: u64,
     /// Whether a person has let it join again.

@@ -5,6 +5,8 @@
 use roaring::RoaringBitmap;
 use swell_values::check::{Check, is_enforced};
 
+use crate::gate::Gate;
+
 use super::Rollout;
 
 /// The current wave of a rollout. Targets that left the environment are not counted.
@@ -68,8 +70,13 @@ impl WaveTally {
     /// Whether passing the current step would end `rollout` as deployed, although it had targets
     /// to change and none of them is healthy on its release.
     pub fn would_end_unreached(&self, rollout: &Rollout) -> bool {
+        // Bakes that a person has skipped pass together with the step before them.
+        let steps = rollout.plan.waves.get(rollout.wave as usize).map(|wave| &wave.steps);
+        let mut later = steps.into_iter().flatten().skip(rollout.step as usize + 1);
+        let skips_bakes = rollout.clearance.bakes_skipped.is_some();
+
         rollout.is_last_wave()
-            && rollout.is_last_step()
+            && later.all(|step| skips_bakes && step.gate == Gate::Bake)
             && rollout.sets.healthy.is_disjoint(&self.members)
             && !rollout.plan.targets().is_disjoint(&self.members)
             && is_enforced(Check::ReachesATarget)

@@ -351,8 +351,9 @@ impl<'a, T: Tables> Context<'a, T> {
         Ok(self.tables.delete::<Deployment>(&deployment.key())?)
     }
 
-    /// Writes a new deployment with only the quarantines, the hold and the bound data of `former`,
-    /// if it has any. They must outlive their deployment, because only a person may end them.
+    /// Writes a new deployment with only the quarantines, the hold, the bound data and the fence of
+    /// `former`, if it has any. They must outlive their deployment: only a person may end the first
+    /// three, and a target behind the fence may not return before the next deploy.
     pub fn keep_safeguards(
         &mut self,
         environment: &EnvironmentName,
@@ -362,6 +363,7 @@ impl<'a, T: Tables> Context<'a, T> {
         if former.quarantined.is_empty()
             && former.hold.is_none()
             && former.placement.data.is_empty()
+            && former.fence.is_empty()
         {
             return Ok(());
         }
@@ -369,6 +371,8 @@ impl<'a, T: Tables> Context<'a, T> {
             quarantined: former.quarantined.clone(),
             hold: former.hold.clone(),
             placement: former.placement.at_rest(),
+            fence: former.fence.clone(),
+            old_copies: former.old_copies.clone(),
             ..Deployment::new(environment.clone(), pipeline.clone())
         })
     }
@@ -380,7 +384,7 @@ impl<'a, T: Tables> Context<'a, T> {
     /// release is quarantined. Its artifact may have been deleted in the meantime. A rollback would
     /// then choose that release instead of one that can run.
     fn forget_deleted_candidates(&self, deployment: &mut Deployment) -> Result<(), RuleError> {
-        if deployment.former(deployment.stable.as_ref()).is_none() {
+        if deployment.rollback_candidates().len() == deployment.stable.iter().len() {
             return Ok(());
         }
         let stored = self.deployment(&deployment.environment, &deployment.pipeline)?;

@@ -145,7 +145,7 @@ fn remove<T: Tables>(
     // good, a person still has to be able to say so.
     let was_stranger = forget_stranger(context, name)?;
     if was_stranger && context.tables.get::<TargetByName>(&key(name.as_str()))?.is_none() {
-        removed::bar(context, name)?;
+        removed::bar(context, name, None)?;
         context.event(subject.clone(), EventKind::TargetRemoved);
         return Ok(subject);
     }
@@ -160,7 +160,7 @@ fn remove<T: Tables>(
         TargetState::Disconnected | TargetState::Lost => {}
     }
 
-    removed::bar(context, name)?;
+    removed::bar(context, name, Some(target.index))?;
     fence::before_removal(context, &target)?;
     forget_reports(context, target.index)?;
     let none = RoaringBitmap::new();

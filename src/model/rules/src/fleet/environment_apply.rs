@@ -19,7 +19,6 @@ use swell_values::{
 
 use super::environment_changes::{remove, rename, set_members, undeploy};
 use crate::{
-    rollout::quarantine::forget_if_deleted,
     authorization::shared_targets,
     context::{Context, invalid},
     rollout::apply::{catch_up, reconfigure, restart, traffic},
@@ -92,7 +91,6 @@ pub(crate) fn apply<T: Tables>(
             if deployment.quarantined.len() == before {
                 return Err(Rejection::NotFound(Subject::Release(release.clone())).into());
             }
-            forget_if_deleted(context.tables, &mut deployment, release)?;
 
             // After an undeploy, the deployment's record was kept only for its quarantines. Delete
             // it with the last one.
@@ -101,6 +99,7 @@ pub(crate) fn apply<T: Tables>(
                 && deployment.placement.data.is_empty()
                 && !deployment.is_detached()
                 && deployment.hold.is_none()
+                && deployment.fence.is_empty()
                 && deployment.open_rollouts().next().is_none()
             {
                 context.delete_deployment(&deployment)?;

@@ -20,9 +20,10 @@ use crate::{context::Context, workload::fence};
 pub(super) fn bar<T: Tables>(
     context: &mut Context<'_, T>,
     name: &TargetName,
+    index: Option<u32>,
 ) -> Result<(), RuleError> {
     let generation = context.cluster.generation;
-    Ok(context.tables.put(&RemovedTarget { name: name.clone(), generation, is_admitted: false })?)
+    Ok(context.tables.put(&RemovedTarget { name: name.clone(), index, generation, is_admitted: false })?)
 }
 
 pub(super) fn admit<T: Tables>(
@@ -66,9 +67,9 @@ pub(super) fn note_return<T: Tables>(
     name: &TargetName,
     index: u32,
 ) -> Result<(), RuleError> {
-    if context.tables.get::<RemovedTarget>(&key(name.as_str()))?.is_none() {
+    let Some(removed) = context.tables.get::<RemovedTarget>(&key(name.as_str()))? else {
         return Ok(());
-    }
+    };
     context.tables.delete::<RemovedTarget>(&key(name.as_str()))?;
-    fence::around_returned_target(context, name, index)
+    fence::around_returned_target(context, removed.index, index)
 }

@@ -28,7 +28,7 @@ pub mod past_release;
 pub mod plan;
 pub mod planning;
 pub mod processes;
-pub(crate) mod quarantine;
+mod quarantine;
 mod regions;
 pub(crate) mod restart_steps;
 mod shared_failure;

@@ -5,9 +5,9 @@ use swell_records::{
     failing_requests::RequestFault,
     fleet::connected,
     health::{HealthState, TargetHealth},
-    release::{Artifact, Release, release_key},
+    release::Release,
     rollout::Deployment,
-    tables::{ReadTables, TablesError, key},
+    tables::{ReadTables, TablesError},
 };
 use swell_values::{
     check::{Check, is_enforced},
@@ -32,25 +32,6 @@ pub(crate) fn giving_way_to<T: ReadTables>(
         && deployment.running_rollout().is_none()
         && is_enforced(Check::WayBack);
     if may_give_way && is_failing(tables, deployment)? { Ok(Some(original)) } else { Ok(None) }
-}
-
-/// Takes `release` out of the history if its artifact is gone, and returns whether it is. Call this
-/// when its quarantine ends, because nothing kept the artifact meanwhile, and a rollback would now
-/// choose the release.
-pub(crate) fn forget_if_deleted<T: ReadTables>(
-    tables: &T,
-    deployment: &mut Deployment,
-    release: &ReleaseId,
-) -> Result<bool, TablesError> {
-    let artifact: Option<Artifact> = match tables.get::<Release>(&release_key(release))? {
-        Some(release) => tables.get(&key(release.artifact.hex().as_str()))?,
-        None => None,
-    };
-    let is_deleted = artifact.is_none_or(|artifact| artifact.deleted_at.is_some());
-    if is_deleted {
-        deployment.history.retain(|past| past.release != *release || !past.is_distinct_deploy());
-    }
-    Ok(is_deleted)
 }
 
 /// Whether the deployment fails in a way that another release could mend. A few broken targets

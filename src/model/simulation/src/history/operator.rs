@@ -144,6 +144,11 @@ impl History {
         refused: Option<&Action>,
         refusals: usize,
     ) -> Followed {
+        if let Remedy::MoveData { deployment, to: None, .. } = remedy
+            && self.spare_member(deployment).is_none()
+        {
+            self.add_member(&deployment.environment, BTreeMap::new())?;
+        }
         let Some(remedy) = self.with_choices(remedy) else { return Ok(false) };
         let Some(action) = action(&self.world.tables, &remedy, refused).unwrap() else {
             return Ok(false);
@@ -422,15 +427,18 @@ impl History {
     }
 }
 
-/// Each instance that has lost its data adds its own move, deploy and approval.
+/// Each instance that has lost its data adds its own move, deploy and approval. So does each
+/// machine that needs a repair.
 fn steps_allowed(followed: &[Remedy]) -> usize {
-    let mut destinations = BTreeSet::new();
+    let mut targets = BTreeSet::new();
     for remedy in followed {
-        if let Remedy::MoveData { to, .. } = remedy {
-            destinations.insert(to);
+        match remedy {
+            Remedy::MoveData { to, .. } => targets.extend(to),
+            Remedy::Step(Outside::RepairTarget(target)) => targets.extend([target]),
+            _ => {}
         }
     }
-    STEPS_MAX + 3 * destinations.len()
+    STEPS_MAX + 3 * targets.len()
 }
 
 fn is_by_hand(task: &Manage) -> bool {

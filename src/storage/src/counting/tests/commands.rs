@@ -264,6 +264,7 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
     ("admission", |world, _| {
         world.put(&swell_records::fleet::RemovedTarget {
             name: name("gone"),
+            index: None,
             generation: 1,
             is_admitted: false,
         });

@@ -13,13 +13,14 @@ use swell_records::{
 use swell_values::ids::{DeploymentId, RolloutId};
 
 use super::{
-    running, starting,
+    running::{self, redeploy},
+    starting,
     targets::{away, first_of},
     waits,
 };
 use crate::{
     artifact::release::default::default_release,
-    monitoring::{health::DeploymentHealth, oversize},
+    monitoring::{health::{DeploymentHealth, ServiceHealth}, oversize},
     rollout::decide::{Conditions, next},
     workload::accessory::{compare, defining_release},
 };
@@ -150,7 +151,14 @@ fn for_running<T: ReadTables>(
         HealthState::Starting => running::for_left_out(tables, deployment, health)?,
         _ => Vec::new(),
     };
-    Ok(joined(causes, running::for_releases(tables, deployment, health)?))
+    let remedies = joined(causes, running::for_releases(tables, deployment, health)?);
+
+    // After a failed rollback, each release may expect a service on a target that runs the other.
+    let is_mixed = !deployment.retained.is_empty() && deployment.open_rollouts().next().is_none();
+    if remedies.is_empty() && is_mixed && health.services.values().any(ServiceHealth::is_short) {
+        return Ok(Vec::from_iter(deployment.stable.clone().map(|it| redeploy(deployment, it))));
+    }
+    Ok(remedies)
 }
 
 /// The remedies for what the instances run on or need, which no other release would mend.

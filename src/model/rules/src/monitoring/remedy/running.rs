@@ -343,11 +343,16 @@ fn go_back<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Vec<Rem
     if Some(&release) != deployment.stable.as_ref() {
         return Ok(vec![Remedy::RollBack { deployment: id, to: Some(release) }]);
     }
+    Ok(vec![redeploy(deployment, release)])
+}
 
+/// The command that gives all targets the `stable` release again.
+pub(super) fn redeploy(deployment: &Deployment, stable: ReleaseId) -> Remedy {
+    let id = deployment.id();
     let consent = Default::default();
-    Ok(vec![if id.pipeline.is_accessory() {
+    if id.pipeline.is_accessory() {
         Remedy::ApplyAccessory { accessory: id, release: None, force: true, consent }
     } else {
-        Remedy::Deploy { deployment: id, release: Some(release), consent }
-    }])
+        Remedy::Deploy { deployment: id, release: Some(stable), consent }
+    }
 }

@@ -406,6 +406,10 @@ fn for_unplaced_accessories<T: ReadTables>(
             continue;
         }
 
+        if let Some(missing) = missing_target(tables, &accessory)? {
+            return Ok(missing.remedies());
+        }
+
         // An accessory gets its release only with its rollout, so this supposes one.
         let release = Release { id: ReleaseId { pipeline, number: 0 }, file, ..source.clone() };
         let mut supposed = Overlay::new(tables);

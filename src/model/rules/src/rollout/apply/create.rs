@@ -8,7 +8,7 @@ use swell_records::{
     gate::Gate,
     protection::Statement,
     rejection::{InvalidValue, Rejection, RuleError},
-    release::{Release, release_key},
+    release::{Artifact, Release, release_key},
     rollout::{
         BlockReason, Deployment, EndReason, OpenRollout, Purpose, Quarantined, RollbackReason,
         Rollout, RolloutHead, RolloutState, Rotation, StartReason, deployments_of,
@@ -31,7 +31,6 @@ use super::{
     traffic,
 };
 use crate::{
-    rollout::quarantine::forget_if_deleted,
     artifact::duplicates,
     authorization::{cache_trust, policy::check_request},
     context::Context,
@@ -324,7 +323,9 @@ pub(crate) fn quarantine<T: Tables>(
     if deployment.quarantined.len() >= QUARANTINED_PRUNE_FROM {
         let mut kept = Vec::new();
         for quarantined in std::mem::take(&mut deployment.quarantined) {
-            if !forget_if_deleted(context.tables, deployment, &quarantined.release)? {
+            let artifact = context.release(&quarantined.release)?.artifact;
+            let artifact: Option<Artifact> = context.tables.get(&key(artifact.hex().as_str()))?;
+            if artifact.is_some_and(|artifact| artifact.deleted_at.is_none()) {
                 kept.push(quarantined);
             }
         }

@@ -37,7 +37,7 @@ use swell_records::{
 };
 use swell_values::{
     check::{Check, is_enforced},
-    ids::{AgentId, DeploymentId, ServiceName, TargetName},
+    ids::{AgentId, DeploymentId, ServiceName},
     units::Timestamp,
 };
 use swell_wire::protocol::SILENCE_MAX;
@@ -97,18 +97,15 @@ fn not_stopped<T: Tables>(
 /// anything.
 pub(crate) fn around_returned_target<T: Tables>(
     context: &mut Context<'_, T>,
-    name: &TargetName,
+    former_index: Option<u32>,
     target: u32,
 ) -> Result<(), RuleError> {
     for mut deployment in context.tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         raise(&mut deployment, &[target].into(), context.index);
 
         // Data that has moved away from it is outdated under its new number too.
-        for copy in &deployment.old_copies {
-            if let Some(data) = deployment.placement.data.get_mut(&copy.service)
-                && copy.name == *name
-                && copy.moved_at.is_some()
-            {
+        for data in deployment.placement.data.values_mut() {
+            if former_index.is_some_and(|index| data.vacated.contains(index)) {
                 data.vacated.insert(target);
             }
         }

@@ -34,9 +34,10 @@ pub(super) fn apply<T: Tables>(
     let former: Option<Target> = context.tables.get(&key(from))?;
 
     // A lost or removed target cannot be asked to stop. Even a last report of "stopped" proves
-    // nothing, because the target may have started the instance again since.
+    // nothing once a target is disconnected, because it may have started the instance again since.
     let is_gone = former.is_none() || !lost_of(context.tables, &[from].into())?.is_empty();
     let leaves_old_copy = is_gone && from != to.index;
+    let needs_fence = from != to.index && connected_of(context.tables, &[from].into())?.is_empty();
 
     let subject = Subject::Environment(id.environment.clone());
     for service in sharing(&deployment, &data, from) {
@@ -65,7 +66,7 @@ pub(super) fn apply<T: Tables>(
             .data(DataKey::Data, request.data.name())
             .why_given(request.why.as_ref());
     }
-    if leaves_old_copy {
+    if needs_fence {
         for mut user in fence::around_old_copy(context, &mut deployment, from)? {
             context.put_deployment(&mut user)?;
         }

@@ -66,9 +66,9 @@ pub fn data_conflicts<T: ReadTables>(
     }
 
     let all = reported_anywhere(tables, deployment)?;
+    let stopping = known_old_homes(deployment);
     for (service, data) in &deployment.placement.data {
-        // The state knows that the copy behind a fence is outdated, so it contradicts nothing.
-        let with_data = all.service(service).with_data - &deployment.fence.targets;
+        let with_data = all.service(service).with_data - &stopping;
         let bound = data.owners() - &with_data;
         let reported = with_data - data.owners();
         if !bound.is_empty() && !reported.is_empty() {
@@ -76,6 +76,12 @@ pub fn data_conflicts<T: ReadTables>(
         }
     }
     Ok(conflicts)
+}
+
+/// The fenced targets whose copies are known to be outdated, and so contradict nothing. A target
+/// that was removed and has returned is fenced too, but may have the current data.
+fn known_old_homes(deployment: &Deployment) -> RoaringBitmap {
+    &deployment.fence.targets - deployment.keeping()
 }
 
 /// The targets that have the data of `service`. While a deployment is detached, its bindings are
@@ -104,7 +110,7 @@ pub(crate) fn is_data_kept<T: ReadTables>(
     service: &ServiceName,
 ) -> Result<bool, TablesError> {
     let running = reported_anywhere(tables, deployment)?.service(service).with_data;
-    let mut holders = (running | data_holders(tables, deployment, service)?) - &deployment.fence.targets;
+    let mut holders = (running | data_holders(tables, deployment, service)?) - known_old_homes(deployment);
     if let Some(data) = deployment.placement.data.get(service) {
         holders &= data.targets();
     }
