@@ -53,7 +53,10 @@ pub(super) fn words(remedy: &Remedy) -> Words {
             };
             let from = from.as_ref().map(|from| format!(" --from {from}")).unwrap_or_default();
             let data = data.name();
-            run(&purpose, format!("move {pipeline} {service} -e {environment}{from} --to {to} --{data}"))
+            run(
+                &purpose,
+                format!("move {pipeline} {service} -e {environment}{from} --to {to} --{data}"),
+            )
         }
         Remedy::Abort(rollout) => run("stop the rollout", format!("abort {rollout}")),
         Remedy::Resume(rollout) => run("continue", format!("resume {rollout}")),

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use swell_records::{
     change::Change,
     command::Action,
+    event::EventKind,
     placement::{DataMove, MovedData, PlacementAction},
     release::{Release, release_key},
-    restore::{Consent, MigrationChoice},
+    restore::{Consent, MigrationChoice, Restore},
     rollout::{Deployment, RolloutAction},
     tables::{MemoryTables, key},
     task::{Decision, TaskAction, TaskRun, TaskState},
@@ -60,7 +61,7 @@ impl Ledger {
     ) {
         match action {
             Action::Placement(PlacementAction::Move(request)) => {
-                self.moved(tables, agents, request, applied.outcome.index);
+                self.moved(tables, agents, request, applied);
             }
             Action::Task(TaskAction::Resolve { id, decision: Decision::Retry, .. }) => {
                 let run: &TaskRun = tables.find(&key(id.0)).unwrap();
@@ -100,8 +101,12 @@ impl Ledger {
         tables: &MemoryTables,
         agents: &mut [Agent],
         request: &DataMove,
-        index: u64,
+        applied: &Applied,
     ) {
+        let index = applied.outcome.index;
+        let mut moves =
+            applied.events.iter().filter(|it| it.kind == EventKind::EnvironmentDataMoved);
+        let stays = moves.all(|event| event.from == event.to);
         let deployment = Deployment::load(tables, &request.deployment).unwrap();
         let data = &deployment.placement.data[&request.service];
         let homes = self.homes.entry(request.deployment.clone()).or_default();
@@ -124,10 +129,12 @@ impl Ledger {
             // Until a deploy has started, a copy of which a restored cluster did not know is no old
             // one. It is a conflict, which a person has to settle.
             let is_left = agent.target.is_some_and(|target| data.vacated.contains(target));
-            let keeps = agent.target.is_some_and(|it| deployment.keeps(it) && data.on(it).is_some());
-            let is_settled = (deployment.stable.is_some() || deployment.rollout.is_some()) && !keeps;
+            let keeps =
+                agent.target.is_some_and(|it| deployment.keeps(it) && data.on(it).is_some());
+            let is_started = deployment.stable.is_some() || deployment.rollout.is_some();
+            let is_settled = Restore::load(tables).unwrap().is_none() || is_started && !keeps;
             let runs = agent.instances_of(&request.deployment).iter().any(|one| one.has_data);
-            if runs && !is_left && !is_settled {
+            if runs && (stays || !is_left && !is_settled) {
                 continue;
             }
             if !is_bound && (homes.present.remove(&agent.number) || is_assigned) {
@@ -147,8 +154,12 @@ impl Ledger {
             return Ok(());
         }
 
-        homes.former.remove(&agent.number);
-        homes.present.insert(agent.number);
+        // A target may restart what it kept from before a restore, unless that is an old copy.
+        let is_kept = agent.desired.as_ref().is_some_and(|it| !it.deployments.contains_key(id));
+        let is_old = homes.former.remove(&agent.number).is_some();
+        if homes.present.insert(agent.number) && is_kept && !is_old {
+            homes.excused += 1;
+        }
         let with_data = agent.instances_of(id).iter().filter(|instance| instance.has_data);
         if with_data.count() > 1 || homes.present.len() > wanted.saturating_add(homes.excused) {
             return Err(format!("16: {id} starts on {}, and has {homes:?}", agent.name));

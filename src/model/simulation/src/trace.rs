@@ -141,7 +141,8 @@ impl History {
             writeln!(text, "= {}", describe_machine(tables, agent)).unwrap();
         }
         for deployment in tables.records::<Deployment>() {
-            let Deployment { stable, retained, fence, keepers, placement, detached, .. } = deployment;
+            let Deployment { stable, retained, fence, keepers, placement, detached, .. } =
+                deployment;
             let id = deployment.id();
             write!(text, "= {id} stable {stable:?} retained {retained:?} {fence:?}").unwrap();
             writeln!(text, " keepers {keepers:?} {:?}", self.ledger.homes.get(&id)).unwrap();

@@ -276,7 +276,12 @@ fn print_golden() {
 
     world.tables.put(&cache::BuildByInputs { inputs, build: live }).unwrap();
     world.request(3);
-    world.put(&RemovedTarget { name: name("web-9"), index: Some(9), generation: 1, is_admitted: false });
+    world.put(&RemovedTarget {
+        name: name("web-9"),
+        index: Some(9),
+        generation: 1,
+        is_admitted: false,
+    });
     world.put(&OutdatedMachines { targets: [1].into(), ..Default::default() });
     let authority = certificate::Authority {
         directory: "https://ca.example.com/dir".into(),

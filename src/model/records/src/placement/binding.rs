@@ -1,6 +1,6 @@
 //! Records which targets hold the data of a service. The record outlives releases and undeploys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,9 @@ pub struct BoundData {
     /// Targets from which a person moved the data. Their directories are out of date, so no
     /// instance may start on them as they are.
     pub vacated: RoaringBitmap,
+    /// The bound targets that were removed and have joined again, each with its new number.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub returned: BTreeMap<u32, u32>,
 }
 
 impl BoundData {
@@ -90,6 +93,27 @@ impl BoundData {
 
         self.vacated.remove(to);
         self.set(&[to].into(), binding);
+    }
+
+    /// Notes that the removed target `former` has joined again as `new`. If the data has left it,
+    /// its directories are out of date under the new number too.
+    pub fn note_return(&mut self, former: u32, new: u32) {
+        if self.vacated.contains(former) {
+            self.vacated.insert(new);
+        }
+        if self.on(former).is_some() {
+            self.returned.insert(former, new);
+        }
+        self.returned.values_mut().filter(|now| **now == former).for_each(|now| *now = new);
+    }
+
+    /// Vacates the target as which the removed target `from` has returned, now that the data has
+    /// left `from`, and returns it. None if there is none, or if it has an instance of its own.
+    pub fn vacate_returned(&mut self, from: u32) -> Option<u32> {
+        let returned = self.returned.remove(&from).filter(|it| !self.owners().contains(*it))?;
+        self.unbind(&[returned].into());
+        self.vacated.insert(returned);
+        Some(returned)
     }
 
     /// Records that instances on `targets` have served from `directories`.

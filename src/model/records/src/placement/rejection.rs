@@ -25,7 +25,7 @@ pub enum PlacementRejection {
         deployment: DeploymentId,
         service: ServiceName,
         target: TargetName,
-        /// The labels that the release selects. Version 0.2.0 left them out.
+        /// The labels that the environment and the release select. Version 0.2.0 left them out.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         select: BTreeMap<String, String>,
     },

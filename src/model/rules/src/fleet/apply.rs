@@ -34,8 +34,8 @@ use super::{
     target_steps::{by_address, change_lost, forget_reports, lease_ports},
 };
 use crate::{
-    control_plane::restore::survey::forget_stranger,
     context::{Context, invalid, touch},
+    control_plane::restore::survey::forget_stranger,
     monitoring::failing_requests::note_reboot,
     network::gateway,
     rollout::apply,

@@ -23,7 +23,12 @@ pub(super) fn bar<T: Tables>(
     index: Option<u32>,
 ) -> Result<(), RuleError> {
     let generation = context.cluster.generation;
-    Ok(context.tables.put(&RemovedTarget { name: name.clone(), index, generation, is_admitted: false })?)
+    Ok(context.tables.put(&RemovedTarget {
+        name: name.clone(),
+        index,
+        generation,
+        is_admitted: false,
+    })?)
 }
 
 pub(super) fn admit<T: Tables>(

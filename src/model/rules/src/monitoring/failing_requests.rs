@@ -178,7 +178,8 @@ impl Advice {
         if let Some(accessory) = failed_accessory(tables, deployment, since)? {
             return Ok(Self::CheckAccessory(accessory));
         }
-        let has_rebooted = deployment.rebooted_at.is_some_and(|at| at >= since && !clock.is_mistaken(at));
+        let has_rebooted =
+            deployment.rebooted_at.is_some_and(|at| at >= since && !clock.is_mistaken(at));
         Ok(if has_rebooted { Self::AwaitReboot } else { advice })
     }
 

@@ -60,7 +60,9 @@ impl History {
                 let is_new = !remedies.iter().any(|remedy| so_far.last() == Some(remedy));
                 (!(is_new && current.as_ref() == Some(id)), so_far.len())
             };
-            let Some((id, remedies)) = self.advice().into_iter().min_by_key(priority) else { break };
+            let Some((id, remedies)) = self.advice().into_iter().min_by_key(priority) else {
+                break;
+            };
             current = Some(id.clone());
             let so_far = followed.entry(id.clone()).or_default();
             if so_far.len() >= steps_allowed(so_far) {
@@ -250,7 +252,12 @@ impl History {
     }
 
     fn spare_member(&self, deployment: &DeploymentId) -> Option<TargetName> {
-        let members = self.members(&deployment.environment) - self.cordoned();
+        let mut members = self.members(&deployment.environment) - self.cordoned();
+        for data in
+            Deployment::load(&self.world.tables, deployment).unwrap().placement.data.values()
+        {
+            members -= data.owners();
+        }
         let mut connected = self.agents.iter().filter(|agent| agent.session.is_some());
         let spare = connected.find(|agent| agent.target.is_some_and(|it| members.contains(it)));
         spare.map(|agent| agent.name.clone())

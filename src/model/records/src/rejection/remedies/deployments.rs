@@ -96,7 +96,11 @@ pub(super) fn placement(rejection: &PlacementRejection) -> Vec<Remedy> {
             },
         ],
         KeepsAbsent(service) => {
-            remedies![Step::ReconnectData(service.clone()), Manage::UncordonSomeTarget, Manage::RemoveAbsentTarget]
+            remedies![
+                Step::ReconnectData(service.clone()),
+                Manage::UncordonSomeTarget,
+                Manage::RemoveAbsentTarget
+            ]
         }
         NotStopped { target, because: StillRuns::Assigned, .. } => {
             remedies![Remedy::Drain { target: target.clone(), allow_outage: true }]

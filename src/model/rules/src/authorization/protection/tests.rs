@@ -278,6 +278,20 @@ fn promotion_waits_for_its_time_and_refuses_what_did_not_last() {
 }
 
 #[test]
+fn promotion_does_not_wait_for_a_time_from_a_clock_that_had_jumped_ahead() {
+    let promotion = Some(Promotion { from: name("staging"), healthy_for: Millis::from_secs(600) });
+    let operators = ["ada".to_owned()].into();
+    let (mut world, file) = world(Protection { promotion, operators, ..Protection::default() });
+    let (release, id) = staged(&mut world, 1, &file);
+    assert_eq!(world.drive(id), "promotion");
+
+    let mut staging = Deployment::load(&world.tables, &name("shop/staging")).unwrap();
+    staging.history[0].at = world.now.plus(Millis::from_secs(365 * 86_400));
+    world.put(&staging);
+    assert_eq!(world.refused(create(&release, Purpose::Deploy, false)), "not_promoted");
+}
+
+#[test]
 fn pipeline_of_a_developer_does_not_enter_by_its_own_main_branch() {
     let (mut world, file) = world(Protection { approvals: 0, ..approval() });
     let release = world.release(1, &file);

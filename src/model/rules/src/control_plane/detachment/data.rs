@@ -60,7 +60,9 @@ pub(crate) fn missing_target<T: ReadTables>(
 
     for difference in differences(tables, deployment)? {
         let missing = match difference {
-            Difference::Silent(sample) => sample.names.into_iter().next().map(MissingTarget::Silent),
+            Difference::Silent(sample) => {
+                sample.names.into_iter().next().map(MissingTarget::Silent)
+            }
             Difference::Strangers(sample) => {
                 sample.names.into_iter().next().map(MissingTarget::Stranger)
             }

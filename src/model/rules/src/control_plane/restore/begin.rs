@@ -40,7 +40,9 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
     delete_first::<Presence, T>(context.tables, SCAN_RECORDS_MAX)?;
 
     context.cluster.next_rollout = number_past(context.cluster.next_rollout);
-    context.cluster.last_task += TASKS_SKIPPED;
+    // A backup may be restored twice. The time keeps the second restore from using the numbers of
+    // the first, for which an agent may still have an outcome to report.
+    context.cluster.last_task += TASKS_SKIPPED + context.at.0 % TASKS_SKIPPED;
 
     let gateways: Vec<RegisteredGateway> = context.tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
     let restore = Restore {

@@ -20,7 +20,11 @@ use super::{
 };
 use crate::{
     artifact::release::default::default_release,
-    monitoring::{health::{DeploymentHealth, ServiceHealth}, oversize},
+    control_plane::detachment::data::missing_target,
+    monitoring::{
+        health::{DeploymentHealth, ServiceHealth},
+        oversize,
+    },
     rollout::decide::{Conditions, next},
     workload::accessory::{compare, defining_release},
 };
@@ -64,6 +68,10 @@ pub fn for_health<T: ReadTables>(
         return if remedies.is_empty() { for_hold(tables, deployment) } else { Ok(remedies) };
     }
     if deployment.is_detached() {
+        // A target that is missing may have the data of an accessory too.
+        if let Some(missing) = missing_target(tables, deployment)? {
+            return Ok(missing.remedies());
+        }
         let remedies = for_accessories(tables, deployment)?;
         if !remedies.is_empty() {
             return Ok(remedies);

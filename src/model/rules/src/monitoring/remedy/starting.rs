@@ -11,9 +11,7 @@ use swell_records::{
     release::{Release, release_key},
     remedy::{Look, Manage, Remedy, Step},
     restore::{Consent, RestoreRejection},
-    rollout::{
-        Deployment, EndReason, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState,
-    },
+    rollout::{Deployment, EndReason, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState},
     tables::{ReadTables, Tables, TablesError, key, overlay::Overlay},
 };
 use swell_values::{
@@ -23,11 +21,14 @@ use swell_values::{
 
 use super::{
     running::for_shortfall,
-    targets::{first_of, move_data, put_data},
+    targets::{away, first_of, is_lost, move_data, put_data},
 };
 use crate::{
     artifact::release::default::default_release,
-    control_plane::detachment::{Comparison, Difference, data::{check_data_located, missing_target}},
+    control_plane::detachment::{
+        Comparison, Difference,
+        data::{check_data_located, missing_target},
+    },
     rollout::blame::{broken_targets, targets_to_blame},
     rollout::planning::check_plannable,
     workload::accessory::{awaits_owner, defining_release},
@@ -84,6 +85,9 @@ fn before_start<T: ReadTables>(
         if let Difference::Data { service, bound, reported } = difference
             && let Some(target) = reported.names.first()
         {
+            if is_lost(tables, target)? {
+                return Ok(away(target.clone(), true));
+            }
             let from = bound.names.first().cloned();
             let mut remedies = put_data(deployment, service, from, target.clone());
             // The data is there, so there is nothing to give up.
@@ -164,6 +168,14 @@ fn start<T: ReadTables>(
     deployment: &Deployment,
     known: Option<Release>,
 ) -> Result<Vec<Remedy>, TablesError> {
+    // No release starts while every target is away, and none is to blame for that.
+    let members = members(tables, &deployment.environment)?;
+    if lost_of(tables, &members)? == members
+        && let Some(target) = first_of(tables, &members)?
+    {
+        return Ok(away(target.info.name, true));
+    }
+
     // Trying the same thing again is no remedy, so each release is advised only until it has
     // failed by its own fault. After that a person has to push another one.
     let newer = newer_release(tables, deployment, known.as_ref())?;
@@ -429,7 +441,9 @@ fn for_unplaced<T: ReadTables>(
     deployment: &Deployment,
     release: &ReleaseId,
 ) -> Result<Vec<Remedy>, TablesError> {
-    let placement = place(tables, deployment, Some(release))?;
+    let mut placement = place(tables, deployment, Some(release))?;
+    // The targets that only the deploy would bind are still free for a move.
+    placement.data.extend(deployment.placement.data.clone());
     let placed = Deployment { placement, ..deployment.clone() };
     for entry in &placed.placement.services {
         let targets = entry.placed.targets();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    fleet::{Target, connected_of, cordoned_of, members, selected},
+    fleet::{Target, TargetByName, connected_of, cordoned_of, lost_of, members, selected},
     placement::{BoundData, MovedData},
     remedy::{Remedy, Step},
     rollout::Deployment,
@@ -18,6 +18,11 @@ pub(super) fn first_of<T: ReadTables>(
     targets: &RoaringBitmap,
 ) -> Result<Option<Target>, TablesError> {
     targets.min().map_or(Ok(None), |index| tables.get(&key(index)))
+}
+
+pub(super) fn is_lost<T: ReadTables>(tables: &T, name: &TargetName) -> Result<bool, TablesError> {
+    let known: Option<TargetByName> = tables.get(&key(name.as_str()))?;
+    Ok(!lost_of(tables, &known.map(|known| known.index).into_iter().collect())?.is_empty())
 }
 
 /// The remedies for a target that is not connected. One that is not lost yet may be restarting.

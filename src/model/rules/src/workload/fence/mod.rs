@@ -52,9 +52,9 @@ const OLD_COPIES_MAX: usize = 16;
 pub(crate) fn around_old_copy<T: Tables>(
     context: &Context<'_, T>,
     deployment: &mut Deployment,
-    from: u32,
+    from: &RoaringBitmap,
 ) -> Result<Vec<Deployment>, TablesError> {
-    let old_home = existing_of(context.tables, &[from].into())?;
+    let old_home = existing_of(context.tables, from)?;
     raise(deployment, &old_home, context.index);
 
     // A service is called through gateways, or by the services beside it. The fence on its own
@@ -102,12 +102,12 @@ pub(crate) fn around_returned_target<T: Tables>(
 ) -> Result<(), RuleError> {
     for mut deployment in context.tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         raise(&mut deployment, &[target].into(), context.index);
-
-        // Data that has moved away from it is outdated under its new number too.
-        for data in deployment.placement.data.values_mut() {
-            if former_index.is_some_and(|index| data.vacated.contains(index)) {
-                data.vacated.insert(target);
-            }
+        if let Some(former) = former_index {
+            deployment
+                .placement
+                .data
+                .values_mut()
+                .for_each(|data| data.note_return(former, target));
         }
         context.put_deployment(&mut deployment)?;
     }
@@ -222,7 +222,8 @@ fn old_copy<T: Tables>(
 }
 
 fn remember(copies: &mut Vec<OldCopy>, new: OldCopy) {
-    copies.retain(|copy| copy.service != new.service || !copy.is_on(new.target, new.agent.as_ref()));
+    copies
+        .retain(|copy| copy.service != new.service || !copy.is_on(new.target, new.agent.as_ref()));
     if copies.len() == OLD_COPIES_MAX {
         copies.remove(0);
     }

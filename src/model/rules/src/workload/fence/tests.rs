@@ -6,11 +6,12 @@ use swell_records::{
     command::Action,
     condition::{ConditionKind, kind::LISTED_FOR},
     fleet::{
-        FleetAction, connected,
+        EnvironmentAction, FleetAction, connected,
         observation::{InstanceWarning, Report},
     },
     lifecycle::Consequence,
     placement::{DataMove, MovedData, PlacementAction},
+    restore::{Inventory, RestoreAction},
     rollout::{OpenRollout, Purpose},
     tables::Key,
     task::{TaskAction, TaskHistory, TaskRun},
@@ -296,6 +297,85 @@ fn keeper_of_a_restored_release_replaces_its_instances_unless_it_has_the_old_cop
     let assigned_by = Some(load(&world, SHOP).fence.step());
     send(&mut world, new, Report { assigned_by, ..serving });
     assert_eq!(routed(&world), [new]);
+}
+
+#[test]
+fn fence_outlives_an_undeploy() {
+    let (mut world, [old, new, _]) = without_database();
+    world.ok(moving(DB, "db", None, new));
+    for pipeline in ["shop", "shop+db"] {
+        let pipeline = name(pipeline);
+        world.ok(EnvironmentAction::Undeploy { name: name("production"), pipeline, why: None });
+    }
+    assert!(load(&world, SHOP).fence.targets.contains(old));
+    assert!(load(&world, DB).fence.targets.contains(old));
+}
+
+#[test]
+fn user_on_a_target_that_has_left_the_environment_is_fenced_until_it_has_stopped() {
+    let (mut world, [_, new, leaving]) = without_database();
+    world.leave(leaving);
+    assert!(!world.members().contains(leaving));
+    world.ok(moving(DB, "db", None, new));
+    assert!(load(&world, SHOP).fence.targets.contains(leaving));
+}
+
+#[test]
+fn removed_target_that_returns_before_or_after_the_move_has_an_outdated_copy() {
+    for returns_first in [false, true] {
+        let (mut world, [old, new, _]) = without_database();
+        world.ok(FleetAction::Remove { name: info(old).name });
+        world.ok(FleetAction::Admit { name: info(old).name });
+        let mut steps: [Action; 2] =
+            [moving(DB, "db", None, new).into(), FleetAction::Join { info: info(old) }.into()];
+        if returns_first {
+            steps.reverse();
+        }
+        steps.into_iter().for_each(|step| drop(world.ok(step)));
+
+        let database = load(&world, DB);
+        assert!(database.placement.data.values().all(|data| data.vacated.contains(3)));
+        assert!(database.fence.targets.contains(3));
+    }
+}
+
+/// Restores the servers. Returns what each target has from before.
+fn restore(world: &mut World) -> Vec<Inventory> {
+    let inventories = (0..3).map(|target| state(world, target).inventory(|_| None)).collect();
+    world.ok(RestoreAction::Begin);
+    world.ok(RestoreAction::ForgetReports);
+    inventories
+}
+
+#[test]
+fn data_does_not_move_from_a_target_that_has_been_silent_since_a_restore_until_it_is_lost() {
+    let mut world = running(ACCESSORIES);
+    let old = home(&world, DB);
+    restore(&mut world);
+    let action = moving(DB, "db", None, (old + 1) % 3);
+    assert_eq!(world.refused(action.clone()), "instance_not_stopped");
+
+    lose(&mut world, &[old]);
+    world.ok(action);
+    assert!(load(&world, DB).fence.targets.contains(old));
+}
+
+#[test]
+fn target_that_first_reports_after_a_restore_and_a_move_keeps_no_old_copy() {
+    let mut world = running(ACCESSORIES);
+    let old = home(&world, DB);
+    let mut inventories = restore(&mut world);
+    world.ok(FleetAction::Cordon { name: info(old).name, why: "it goes".into() });
+    world.ok(FleetAction::Remove { name: info(old).name });
+    world.ok(moving(DB, "db", None, (old + 1) % 3));
+
+    world.ok(FleetAction::Admit { name: info(old).name });
+    world.ok(FleetAction::Join { info: info(old) });
+    let inventory = inventories.remove(old as usize);
+    world.ok(RestoreAction::SurveyTarget { target: 3, inventory });
+    let desired = state(&world, 3);
+    assert!(!desired.kept.contains_key(&name(DB)));
+    assert_eq!(desired.assigned_by[&name(SHOP)], load(&world, SHOP).fence.step());
 }
 
 #[test]

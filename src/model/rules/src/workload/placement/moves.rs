@@ -40,6 +40,7 @@ pub(super) fn apply<T: Tables>(
     let needs_fence = from != to.index && connected_of(context.tables, &[from].into())?.is_empty();
 
     let subject = Subject::Environment(id.environment.clone());
+    let mut old_homes = RoaringBitmap::from([from]);
     for service in sharing(&deployment, &data, from) {
         match &former {
             Some(former) if leaves_old_copy => {
@@ -54,6 +55,7 @@ pub(super) fn apply<T: Tables>(
         let data = deployment.placement.data.entry(service.clone()).or_default();
         let binding = new_binding(data, from, request.data, context.index);
         data.rebind(from, to.index, binding);
+        old_homes.extend(data.vacate_returned(from));
         if let Some(detachment) = &mut deployment.detached {
             detachment.confirmed_data.insert(service.clone());
         }
@@ -67,7 +69,7 @@ pub(super) fn apply<T: Tables>(
             .why_given(request.why.as_ref());
     }
     if needs_fence {
-        for mut user in fence::around_old_copy(context, &mut deployment, from)? {
+        for mut user in fence::around_old_copy(context, &mut deployment, &old_homes)? {
             context.put_deployment(&mut user)?;
         }
     }

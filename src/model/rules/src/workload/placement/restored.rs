@@ -81,7 +81,11 @@ pub fn data_conflicts<T: ReadTables>(
 /// The fenced targets whose copies are known to be outdated, and so contradict nothing. A target
 /// that was removed and has returned is fenced too, but may have the current data.
 fn known_old_homes(deployment: &Deployment) -> RoaringBitmap {
-    &deployment.fence.targets - deployment.keeping()
+    let mut may_be_current = deployment.keepers.clone();
+    for data in deployment.placement.data.values() {
+        may_be_current -= &data.vacated;
+    }
+    &deployment.fence.targets - may_be_current
 }
 
 /// The targets that have the data of `service`. While a deployment is detached, its bindings are
@@ -110,7 +114,8 @@ pub(crate) fn is_data_kept<T: ReadTables>(
     service: &ServiceName,
 ) -> Result<bool, TablesError> {
     let running = reported_anywhere(tables, deployment)?.service(service).with_data;
-    let mut holders = (running | data_holders(tables, deployment, service)?) - known_old_homes(deployment);
+    let mut holders =
+        (running | data_holders(tables, deployment, service)?) - known_old_homes(deployment);
     if let Some(data) = deployment.placement.data.get(service) {
         holders &= data.targets();
     }
@@ -136,12 +141,15 @@ pub(crate) fn after_undeploy<T: ReadTables>(
     deployment: &Deployment,
 ) -> Result<Placement, TablesError> {
     let mut placement = deployment.placement.at_rest();
-    if !deployment.is_detached() {
-        return Ok(placement);
-    }
+    let Some(detachment) = &deployment.detached else { return Ok(placement) };
     for (service, reported) in reported_anywhere(tables, deployment)?.0 {
         if !reported.with_data.is_empty() {
             placement.data.entry(service).or_default().bind(&reported.with_data);
+        }
+    }
+    for (service, holders) in &detachment.data_holders {
+        if !placement.data.contains_key(service) {
+            placement.data.entry(service.clone()).or_default().bind(holders);
         }
     }
     Ok(placement)

@@ -5,8 +5,9 @@ use swell_records::{
     fleet::{EnvironmentAction, FleetAction},
     protection::{Protection, ProtectionAction},
     remedy::{Remedy, Step},
+    restore::{RestoreAction, Sighting},
     rollout::{Purpose, RolloutAction, RolloutState, Verdict, WaitReason},
-    tables::Record,
+    tables::{Record, key},
 };
 use swell_values::{
     check::{Check, Removal},
@@ -19,6 +20,7 @@ use crate::{
     monitoring::condition::find_in_state,
     rollout::way_back::way_back,
     testing::{World, info},
+    workload::assignment::desired,
 };
 
 const APP: &str = "service.web.command = ['web']\n";
@@ -130,6 +132,56 @@ fn restore_whose_only_target_is_gone_leads_to_another_one() {
     site.lose(0);
     site.has_spares = false;
     assert_eq!(site.follow_remedies(), ["RemoveTarget", "AddTarget", "MoveEmpty"]);
+}
+
+#[test]
+fn machine_that_only_gateways_remember_is_removed_if_it_is_gone() {
+    let mut site = Site::running(1, APP);
+    site.restore_with_empty_targets(&[0].into(), true);
+    let sighting = Sighting { targets: [name("web-7")].into(), newest_release: 1 };
+    let survey =
+        RestoreAction::SurveyGateway { sightings: [(shop(), sighting)].into(), finished: None };
+    site.world.ok(survey.clone());
+    assert_eq!(site.remedies()[0], Step::JoinAgain(name("web-7")).into());
+
+    site.world.ok(FleetAction::Remove { name: name("web-7") });
+    site.world.ok(survey);
+    assert_eq!(site.follow_remedies(), ["Deploy"]);
+    assert_eq!(site.world.refused(FleetAction::Join { info: info(7) }), "target_removed");
+    assert_eq!(site.world.refused(FleetAction::Remove { name: name("web-8") }), "not_found");
+}
+
+#[test]
+fn refusal_for_unlocated_data_names_the_target_that_has_not_reported() {
+    let mut site = with_database(2);
+    site.restore_with_empty_targets(&[0].into(), true);
+    let apply = World::applying("db", |request| request.consent.allows_older = true);
+    let remedies = site.propose(apply.into()).unwrap_err().remedies();
+    assert_eq!(remedies[0], Step::StartAgent(name("web-1")).into());
+    assert_eq!(remedies[1], Remedy::RemoveTarget(name("web-1")));
+}
+
+#[test]
+fn restored_database_on_a_cordoned_target_is_uncordoned_before_it_is_applied() {
+    let mut site = with_database(2);
+    let home = info(home_of_database(&site)).name;
+    site.restore_with_empty_targets(&[0, 1].into(), true);
+    site.world.ok(FleetAction::Cordon { name: home, why: "repairs".into() });
+    assert_eq!(site.follow_remedies(), ["Uncordon", "ApplyAccessory", "Deploy"]);
+}
+
+#[test]
+fn data_of_a_removed_target_that_the_backup_did_not_know_is_not_replaced_unasked() {
+    let later = Site::running(2, WITH_DATA).world;
+    let desired = desired(&later.tables, &later.get(key(0)), 0).unwrap();
+    let mut site = Site::new(2, WITH_DATA);
+    site.push();
+    site.restore_with_empty_targets(&[1].into(), true);
+    let inventory = desired.inventory(|_| None);
+    site.world.ok(RestoreAction::SurveyTarget { target: 0, inventory });
+    site.world.ok(FleetAction::DeclareLost { targets: [0].into() });
+    site.world.ok(FleetAction::Remove { name: info(0).name });
+    assert_eq!(refusal_of_deploy(&mut site, "shop@1"), "data_unlocated");
 }
 
 #[test]
