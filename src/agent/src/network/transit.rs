@@ -39,7 +39,11 @@ pub(super) fn block(links: &BTreeSet<String>) -> io::Result<()> {
     let priority = local.map_or(PRIORITY, |local| local.priority.max(PRIORITY)).to_string();
     for link in links.difference(&blocked(&rules)) {
         // systemd-networkd removes the rules of others, unless their protocol is `kernel`.
-        change("add", link, &["priority", &priority, "protocol", "kernel"])?;
+        let added = change("add", link, &["priority", &priority, "protocol", "kernel"]);
+        // Another agent on this machine may have been first.
+        if added.is_err() && !blocked(&list()?).contains(link) {
+            return added;
+        }
     }
     Ok(())
 }
@@ -49,7 +53,13 @@ pub(super) fn unblock(links: &BTreeSet<String>) -> io::Result<()> {
     if links.is_empty() {
         return Ok(());
     }
-    links.intersection(&blocked(&list()?)).try_for_each(|link| change("delete", link, &[]))
+    for link in links.intersection(&blocked(&list()?)) {
+        let deleted = change("delete", link, &[]);
+        if deleted.is_err() && blocked(&list()?).contains(link) {
+            return deleted;
+        }
+    }
+    Ok(())
 }
 
 fn list() -> io::Result<Vec<Rule>> {
@@ -66,4 +76,30 @@ fn change(verb: &str, link: &str, more: &[&str]) -> io::Result<()> {
     let unmarked = format!("0/{MARK:#x}");
     let rule = ["-4", "rule", verb, "iif", link, "fwmark", &unmarked, "blackhole"];
     tools::run("ip", &[&rule, more].concat(), "").map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    #[test]
+    fn agents_on_one_machine_can_change_the_same_rule_at_once() {
+        unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");
+        let links = BTreeSet::from(["eth0".to_owned()]);
+        let at_once = |change: fn(&BTreeSet<String>) -> io::Result<()>| {
+            thread::scope(|scope| {
+                for _ in 0..8 {
+                    scope.spawn(|| change(&links).unwrap());
+                }
+            });
+            blocked(&list().unwrap())
+        };
+
+        assert_eq!(at_once(block), links);
+        assert_eq!(at_once(unblock), BTreeSet::new());
+    }
 }
