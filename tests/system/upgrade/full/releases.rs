@@ -6,6 +6,7 @@ use std::fs;
 use super::{assert_ends, offline, previous_program, run, words};
 use crate::{
     harness::{Client, Dev, SWELL, free_port, require_root, text},
+    network,
     servers::{Servers, Setup},
     services::{
         Shop,
@@ -31,6 +32,8 @@ impl Site {
     /// Starts version 0.2.0.
     fn previous_version() -> Self {
         require_root();
+        // The image gets a private network, whose rules would outlive the agent.
+        network::enter();
         let setup = Setup { servers: 1, gateway: true, ..Setup::default() };
         let servers = Servers::start_program(setup, previous_program());
         servers.add_agent(1, None);
