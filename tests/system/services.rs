@@ -206,7 +206,7 @@ fn build_has_its_tags_is_not_root_and_may_name_its_own_folder() {
     push_tags();
     dev.ok(&["build", "shop", "--ref", "refs/tags/v1.1.0"]);
     dev.ok(&["deploy", "shop", "--env=production", "--release=shop@2"]);
-    assert_eq!(shop.get("/file/version"), "v1.1.0\n");
+    dev.wait_until("the gateway serves the tag", |_| shop.get("/file/version") == "v1.1.0\n");
 }
 
 #[test]
