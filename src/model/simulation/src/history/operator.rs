@@ -57,7 +57,7 @@ impl History {
             // may be waiting for another, so they take turns.
             let priority = |(id, remedies): &(DeploymentId, Vec<Remedy>)| {
                 let so_far = followed.get(id).map_or(&[][..], Vec::as_slice);
-                let is_new = !remedies.iter().any(|remedy| so_far.last() == Some(remedy));
+                let is_new = !remedies.iter().any(|remedy| so_far.contains(remedy));
                 (!(is_new && current.as_ref() == Some(id)), so_far.len())
             };
             let Some((id, remedies)) = self.advice().into_iter().min_by_key(priority) else {

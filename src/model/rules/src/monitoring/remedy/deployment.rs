@@ -57,10 +57,7 @@ pub fn for_health<T: ReadTables>(
             return Ok(remedies);
         }
         // A fix would wait for the same approval or freeze, so those come before it.
-        let mut urgent = for_running(tables, deployment, health)?;
-        let fix = urgent.iter().position(|remedy| *remedy == Step::PushFix.into());
-        let from_fix = urgent.split_off(fix.unwrap_or(urgent.len()));
-        return Ok(joined(joined(urgent, remedies), from_fix));
+        return Ok(before_fix(for_running(tables, deployment, health)?, remedies));
     }
 
     if deployment.stable.is_some() {
@@ -161,6 +158,10 @@ fn for_running<T: ReadTables>(
     };
     let remedies = joined(causes, running::for_releases(tables, deployment, health)?);
 
+    if remedies.contains(&Step::PushFix.into()) {
+        return Ok(before_fix(remedies, starting::for_canceled_fix(tables, deployment)?));
+    }
+
     // After a failed rollback, each release may expect a service on a target that runs the other.
     let is_mixed = !deployment.retained.is_empty() && deployment.open_rollouts().next().is_none();
     if remedies.is_empty() && is_mixed && health.services.values().any(ServiceHealth::is_short) {
@@ -224,6 +225,13 @@ fn for_hold<T: ReadTables>(
         return Ok(Vec::new());
     }
     Ok(vec![Remedy::LiftHold(deployment.id())])
+}
+
+/// `remedies`, with `obstacles` put before the advice to push a fix, or else at the end.
+fn before_fix(mut remedies: Vec<Remedy>, obstacles: Vec<Remedy>) -> Vec<Remedy> {
+    let fix = remedies.iter().position(|remedy| *remedy == Step::PushFix.into());
+    let from_fix = remedies.split_off(fix.unwrap_or(remedies.len()));
+    joined(joined(remedies, obstacles), from_fix)
 }
 
 /// `first`, followed by those of `rest` that it lacks.

@@ -398,6 +398,19 @@ fn for_refused_plan<T: ReadTables>(
     }
 }
 
+/// What lets the last deploy of a running application start, if it was canceled because a new
+/// accessory has no target. Any fix with that accessory would be canceled too.
+pub(super) fn for_canceled_fix<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Vec<Remedy>, TablesError> {
+    let canceled = deployment.history.first().filter(|last| last.end == RolloutState::Canceled);
+    match release(tables, canceled.map(|last| &last.release))? {
+        Some(source) => for_unplaced_accessories(tables, deployment, &source),
+        None => Ok(Vec::new()),
+    }
+}
+
 /// Like [`for_unplaced`], for the accessories that a start of `deployment` from `source` starts.
 fn for_unplaced_accessories<T: ReadTables>(
     tables: &T,
