@@ -114,7 +114,7 @@ run = "{package}"
 {service}
 ports = {{ main = "auto" }}
 env = {{ PORT = "${{port.main}}", LISTEN = "127.0.0.1:${{port.main}}" }}
-health = {{ {probe}, interval = "1s", timeout = "1s", min_healthy = "1s" }}
+health = {{ {probe}, interval = "1s", timeout = "4s", min_healthy = "1s" }}
 stop = {{ timeout = "2s", drain = "200ms" }}
 
 [deploy.production]
