@@ -17,7 +17,7 @@ ports = { http = "auto" }
 data = ["state"]
 env = { STATE = "${data}/state" }
 secrets = { PASSWORD = "db", FILE = { file = "db" } }
-health = { command = ["test", "-s", "${data}/state/rows"], interval = "200ms", min_healthy = "200ms" }
+health = { command = ["test", "-s", "${data}/state/rows"], interval = "200ms", timeout = "5s", min_healthy = "200ms" }
 stop = { drain = "0s" }
 [deploy.production]
 bake = "0s"
