@@ -72,7 +72,7 @@ impl Asleep {
 
     /// Forgets all sleeping rollouts, since a new leader decides on each of them again.
     pub fn clear(&mut self) {
-        self.rollouts.clear();
+        *self = Self::default();
     }
 }
 

@@ -310,7 +310,7 @@ impl Workload {
         let mut started = Vec::new();
         for service in &missing.new {
             let Some(instance) = self.new_instance(desired, service, &started, host) else {
-                return;
+                return self.give_up_warm(service);
             };
             started.push(instance);
         }
@@ -334,6 +334,13 @@ impl Workload {
             self.is_unsaid = true;
         }
         self.switch(desired);
+    }
+
+    /// Frees a port of `service` by draining its warm instances, unless one is about to be free.
+    fn give_up_warm(&mut self, service: &ServiceName) {
+        if !self.instances.iter().any(|one| one.service == *service && one.is_leaving()) {
+            self.dismiss_all(|one| one.service == *service && one.role == Role::Warm);
+        }
     }
 
     /// Opens the data directory for those of the `started` instances that have data. Returns

@@ -361,6 +361,23 @@ fn data_does_not_move_from_a_target_that_has_been_silent_since_a_restore_until_i
 }
 
 #[test]
+fn move_during_the_first_deploy_after_a_restore_takes_the_instance_from_its_old_home() {
+    let mut world = running(ACCESSORIES);
+    let old = home(&world, DB);
+    let new = (old + 1) % 3;
+    for (target, inventory) in (0..).zip(restore(&mut world)) {
+        world.ok(RestoreAction::SurveyTarget { target, inventory });
+    }
+    world.connect(1, &world.members());
+    world.ok(World::applying("db", |request| request.force = true));
+    world.begin(OpenRollout::all(&world.tables).unwrap()[0]);
+
+    lose(&mut world, &[old]);
+    world.ok(moving(DB, "db", None, new));
+    assert_eq!(load(&world, DB).placement.services[0].placed.targets(), [new].into());
+}
+
+#[test]
 fn target_that_first_reports_after_a_restore_and_a_move_keeps_no_old_copy() {
     let mut world = running(ACCESSORIES);
     let old = home(&world, DB);

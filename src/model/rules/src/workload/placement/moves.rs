@@ -79,7 +79,7 @@ pub(super) fn apply<T: Tables>(
         restore.moved.insert(id.owner());
         context.tables.put(&restore)?;
     }
-    update::deployment(context, &mut deployment)?;
+    update::after_data_move(context, &mut deployment)?;
     Ok(subject)
 }
 

@@ -30,6 +30,19 @@ pub(crate) fn deployment<T: Tables>(
     context.put_deployment(deployment)
 }
 
+/// Like [`deployment`], after a person has moved data. That cannot wait for the first deploy after a
+/// restore to end, which would meanwhile start the service on its old home.
+pub(super) fn after_data_move<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+) -> Result<(), RuleError> {
+    if deployment.rollout.is_some() || precedence::allows(deployment, Activity::Move) {
+        let placement = place(context.tables, deployment, None)?;
+        adopt(context, deployment, placement);
+    }
+    context.put_deployment(deployment)
+}
+
 /// Places all deployments of an environment again. Returns those that follow the fleet.
 pub(crate) fn environment<T: Tables>(
     context: &mut Context<'_, T>,

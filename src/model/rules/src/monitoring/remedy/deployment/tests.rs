@@ -173,7 +173,7 @@ fn restored_database_on_a_cordoned_target_is_uncordoned_before_it_is_applied() {
 #[test]
 fn data_of_a_removed_target_that_the_backup_did_not_know_is_not_replaced_unasked() {
     let later = Site::running(2, WITH_DATA).world;
-    let desired = desired(&later.tables, &later.get(key(0)), 0).unwrap();
+    let desired = desired(&later.tables, &later.get(key(0_u32)), 0).unwrap();
     let mut site = Site::new(2, WITH_DATA);
     site.push();
     site.restore_with_empty_targets(&[1].into(), true);
