@@ -155,7 +155,10 @@ fn machine_that_only_gateways_remember_is_removed_if_it_is_gone() {
 fn refusal_for_unlocated_data_names_the_target_that_has_not_reported() {
     let mut site = with_database(2);
     site.restore_with_empty_targets(&[0].into(), true);
-    let apply = World::applying("db", |request| request.consent.allows_older = true);
+    let apply = World::applying("db", |request| {
+        request.release = Some(name("shop@1"));
+        request.consent.allows_older = true;
+    });
     let remedies = site.propose(apply.into()).unwrap_err().remedies();
     assert_eq!(remedies[0], Step::StartAgent(name("web-1")).into());
     assert_eq!(remedies[1], Remedy::RemoveTarget(name("web-1")));
