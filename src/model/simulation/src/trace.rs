@@ -1,4 +1,4 @@
-//! The last commands of a history and its last state, in a form that a person can read after a failure.
+//! The last commands and the last state of a history, for a person to read after a failure.
 
 use std::{collections::VecDeque, fmt::Write as _};
 

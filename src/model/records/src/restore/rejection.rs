@@ -8,8 +8,6 @@ use swell_values::{
     secret::SecretId,
 };
 
-use crate::remedy::{Remedy, Step};
-
 /// A target that may run a detached deployment, and that no deploy could reach now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -22,22 +20,6 @@ pub enum MissingTarget {
     Drained(TargetName),
     /// It has an instance with data, and needs `labels` to be in the environment.
     Outside { target: TargetName, labels: BTreeMap<String, String> },
-}
-
-impl MissingTarget {
-    /// What brings the target back, or tells the cluster that it is gone.
-    pub fn remedies(&self) -> Vec<Remedy> {
-        match self.clone() {
-            Self::Silent(target) => {
-                vec![Step::StartAgent(target.clone()).into(), Remedy::RemoveTarget(target)]
-            }
-            Self::Stranger(target) => {
-                vec![Step::JoinAgain(target.clone()).into(), Remedy::RemoveTarget(target)]
-            }
-            Self::Drained(target) => vec![Remedy::Uncordon(target)],
-            Self::Outside { target, labels } => vec![Remedy::Label { target, labels }],
-        }
-    }
 }
 
 /// Why a command is not safe while the cluster knows less than its fleet.

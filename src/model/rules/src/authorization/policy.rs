@@ -243,8 +243,8 @@ pub fn promotion_left<T: ReadTables>(
         .filter(|there| there.stable.as_ref() == Some(id) && !there.is_quarantined(id))
         .ok_or_else(refusal)?;
 
-    // A time from a clock that had jumped ahead would hold the promotion up for as long as the jump.
-    // Without another one, the release has to be deployed there again.
+    // A time from a clock that had jumped ahead would hold the promotion up for as long as the
+    // jump. Without another one, the release has to be deployed there again.
     let clock = Cluster::load(tables)?.clock;
     let deploys = there.history.iter().filter(|past| past.end == RolloutState::Deployed);
     let times = deploys.take_while(|past| past.release == *id).map(|past| past.at);

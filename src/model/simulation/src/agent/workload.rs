@@ -275,7 +275,7 @@ impl Workload {
             Progress::Starting => self.start(&desired, host),
             Progress::Healthy if host.faults && host.random.chance(2) => self.break_one(host),
             Progress::Unhealthy if host.random.chance(40) => self.start(&desired, host),
-            // The agent keeps trying to open a missing directory, but that would never come to rest.
+            // A real agent keeps trying to open a missing directory, which would never end.
             Progress::Failed if self.refused.is_some() && !host.faults => {}
             Progress::Failed if host.recovers && host.random.chance(30) => {
                 self.to(Progress::Starting);

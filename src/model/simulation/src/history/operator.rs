@@ -53,8 +53,8 @@ impl History {
         let mut current = None;
         loop {
             self.come_to_rest()?;
-            // The operator stays with one deployment for as long as its advice is new. After that it
-            // may be waiting for another, so they take turns.
+            // The operator stays with one deployment for as long as its advice is new. After that
+            // it may be waiting for another, so they take turns.
             let priority = |(id, remedies): &(DeploymentId, Vec<Remedy>)| {
                 let so_far = followed.get(id).map_or(&[][..], Vec::as_slice);
                 let is_new = !remedies.iter().any(|remedy| so_far.contains(remedy));

@@ -8,9 +8,25 @@ use crate::{
     placement::{MovedData, PlacementRejection, StillRuns},
     protection::ProtectionRejection,
     remedy::{Listing, Look, Manage, Remedy, Repeat, Step, Wait},
-    restore::{Consent, MigrationChoice, RestoreRejection},
+    restore::{Consent, MigrationChoice, MissingTarget, RestoreRejection},
     task::{TaskRejection, TaskState},
 };
+
+impl MissingTarget {
+    /// What brings the target back, or tells the cluster that it is gone.
+    pub fn remedies(&self) -> Vec<Remedy> {
+        match self.clone() {
+            Self::Silent(target) => {
+                vec![Step::StartAgent(target.clone()).into(), Remedy::RemoveTarget(target)]
+            }
+            Self::Stranger(target) => {
+                vec![Step::JoinAgain(target.clone()).into(), Remedy::RemoveTarget(target)]
+            }
+            Self::Drained(target) => vec![Remedy::Uncordon(target)],
+            Self::Outside { target, labels } => vec![Remedy::Label { target, labels }],
+        }
+    }
+}
 
 pub(super) fn restore(rejection: &RestoreRejection) -> Vec<Remedy> {
     use RestoreRejection::*;

@@ -181,8 +181,8 @@ fn add_routed<T: Tables>(
     context.put_deployment(&mut deployment)
 }
 
-/// Whether a person has removed `name` from the restored cluster. An earlier removal does not count,
-/// because the target may have been admitted again after the backup.
+/// Whether a person has removed `name` from the restored cluster. An earlier removal does not
+/// count, because the target may have been admitted again after the backup.
 fn was_removed_since<T: Tables>(
     context: &Context<'_, T>,
     name: &TargetName,

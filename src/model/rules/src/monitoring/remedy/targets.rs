@@ -44,10 +44,11 @@ pub(super) fn put_data(
 ) -> Vec<Remedy> {
     // Naming the source is needless, and longer to type, if there is only one.
     let homes = deployment.placement.data.get(service).map_or(0, |data| data.targets().len());
+    let from = if homes > 1 { from } else { None };
     let moving = |data| Remedy::MoveData {
         deployment: deployment.id(),
         service: service.clone(),
-        from: from.clone().filter(|_| homes > 1),
+        from: from.clone(),
         to: Some(target.clone()),
         data,
     };

@@ -30,8 +30,8 @@ pub(crate) fn deployment<T: Tables>(
     context.put_deployment(deployment)
 }
 
-/// Like [`deployment`], after a person has moved data. That cannot wait for the first deploy after a
-/// restore to end, which would meanwhile start the service on its old home.
+/// Like [`deployment`], after a person has moved data. That cannot wait for the first deploy after
+/// a restore to end, which would meanwhile start the service on its old home.
 pub(super) fn after_data_move<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
