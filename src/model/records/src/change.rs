@@ -8,6 +8,7 @@ use swell_values::ids::PipelineName;
 use crate::{
     build::{Build, Runner},
     cluster::Cluster,
+    data::Volume,
     domain::{CallableService, Domain, GatewayFrontend, Maintenance},
     event::Event,
     flag::FlagSet,
@@ -60,6 +61,7 @@ pub enum Change {
     CallableService(Arc<CallableService>),
     GatewayFrontend(Arc<GatewayFrontend>),
     Restore(Arc<Restore>),
+    Volume(Arc<Volume>),
     /// The record under this key was removed.
     Removed(Table, Key),
 }
@@ -114,6 +116,7 @@ published! {
     CallableService => Change::CallableService,
     GatewayFrontend => Change::GatewayFrontend,
     Restore => Change::Restore,
+    Volume => Change::Volume,
     Trigger => |trigger: Arc<Trigger>| Change::Trigger(trigger.pipeline.clone()),
     PendingStatus => |status: Arc<PendingStatus>| Change::Trigger(status.pipeline.clone()),
 }

@@ -15,6 +15,7 @@ use crate::{
     certificate::CertificateAction,
     cluster::clock::MonotonicTime,
     condition::Condition,
+    data::DataAction,
     domain::DomainAction,
     flag::FlagAction,
     fleet::{EnvironmentAction, FleetAction},
@@ -113,6 +114,7 @@ pub enum Action {
     Team(TeamAction),
     Placement(PlacementAction),
     Domain(DomainAction),
+    Data(DataAction),
     /// Another action, from a person who accepts that it discards the database files that instances
     /// have written outside their data.
     AllowDataLoss(Box<Action>),
@@ -231,5 +233,6 @@ into_action!(
     ProtectionAction => Protection,
     PlacementAction => Placement,
     DomainAction => Domain,
+    DataAction => Data,
     FlagAction => Flag
 );

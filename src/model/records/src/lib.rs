@@ -19,6 +19,7 @@ pub mod change;
 pub mod cluster;
 pub mod command;
 pub mod condition;
+pub mod data;
 pub mod domain;
 pub mod event;
 pub mod failing_requests;

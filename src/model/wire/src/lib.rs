@@ -3,8 +3,8 @@
 //!
 //! - `protocol`: versions, limits, and the session of an agent
 //! - `frames`: splits what several teams share into frames of bounded size
-//! - `desired`, `task`, `service_logs`, `processes`, `distribution`, `fleet`: between servers and
-//!   agents
+//! - `desired`, `task`, `data`, `service_logs`, `processes`, `distribution`, `fleet`: between
+//!   servers and agents
 //! - `names`: what agents know about accessories, gateways and other targets
 //! - `build`: between servers and runners
 //! - `cause`: the part of a program's output that explains its failure
@@ -17,6 +17,7 @@
 pub mod build;
 pub mod cause;
 pub mod content;
+pub mod data;
 pub mod desired;
 pub mod distribution;
 pub mod fleet;

@@ -205,6 +205,10 @@ pub enum Table {
     GatewayFrontends,
     /// The services that are called by name, by environment, pipeline and service.
     CallableServices,
+    /// Volumes with their snapshots, by pipeline and environment.
+    Volumes,
+    /// The record of the destination of backups.
+    Destination,
 }
 
 impl Table {

@@ -1,0 +1,17 @@
+//! The data of services: its snapshots, and the work that takes, restores and moves them.
+
+mod action;
+mod destination;
+mod job;
+mod snapshot;
+mod transfer;
+mod volume;
+
+pub use self::{
+    action::{DataAction, RestoreRequest},
+    destination::Destination,
+    job::{Failure, FailureKind, Job, JobReport, Source, Work},
+    snapshot::{Cause, Mark, Method, Moment, Snapshot, Until, Wal},
+    transfer::{Purpose, Stage, Transfer},
+    volume::{Guard, GuardState, Home, Volume, VolumeId, VolumeKey},
+};
