@@ -15,7 +15,7 @@ use crate::{
     certificate::CertificateAction,
     cluster::clock::MonotonicTime,
     condition::Condition,
-    data::DataAction,
+    data::{DataAction, DestinationAction},
     domain::DomainAction,
     flag::FlagAction,
     fleet::{EnvironmentAction, FleetAction},
@@ -115,6 +115,7 @@ pub enum Action {
     Placement(PlacementAction),
     Domain(DomainAction),
     Data(DataAction),
+    Destination(DestinationAction),
     /// Another action, from a person who accepts that it discards the database files that instances
     /// have written outside their data.
     AllowDataLoss(Box<Action>),
@@ -234,5 +235,6 @@ into_action!(
     PlacementAction => Placement,
     DomainAction => Domain,
     DataAction => Data,
+    DestinationAction => Destination,
     FlagAction => Flag
 );

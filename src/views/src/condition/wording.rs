@@ -238,6 +238,12 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
             "check that server and its backup directory; meanwhile run `swell backup create`",
         )
         .detail(format!("it should be written every {every}")),
+        Cause::DestinationFailing { location, why } => Wording::new(
+            format!("Backups do not reach {location}"),
+            "remove the cause, and copying continues by itself; or name another place with \
+             `swell backup destination set`",
+        )
+        .detail(why),
         Cause::CertificateFailing { host, why } => {
             Wording::new(format!("The order of a certificate for {host} failed"), order_hint(why))
                 .detail(why)

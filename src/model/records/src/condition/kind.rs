@@ -68,6 +68,8 @@ pub enum ConditionKind {
     BackupFailed,
     /// No backup was created when a schedule called for one.
     BackupOverdue,
+    /// The destination of backups is unreachable or full, or returns damaged data.
+    DestinationFailing,
     /// A certificate expires soon, or has expired.
     CertificateExpiring,
     /// A certificate that a gateway reads from a file expires soon, or has expired.

@@ -9,7 +9,9 @@ mod volume;
 
 pub use self::{
     action::{DataAction, RestoreRequest},
-    destination::Destination,
+    destination::{
+        BucketAccess, CopyProgress, Destination, DestinationAction, DestinationSettings,
+    },
     job::{Failure, FailureKind, Job, JobReport, Source, Work},
     snapshot::{Cause, Mark, Method, Moment, Snapshot, Until, Wal},
     transfer::{Purpose, Stage, Transfer},

@@ -76,6 +76,12 @@ names! {
     BackupStarted => "backup.started",
     /// A backup was written completely; `manifest` identifies it.
     BackupCreated => "backup.created",
+    /// The destination of backups was named, or its settings were changed.
+    ClusterDestinationSet => "cluster.destination-set",
+    /// The cluster stopped copying to its destination.
+    ClusterDestinationRemoved => "cluster.destination-removed",
+    /// An administrator let the cluster delete other generations from its destination.
+    ClusterDestinationPruned => "cluster.destination-pruned",
     /// The cluster adopted the leader's time after the leader's clock had jumped far ahead.
     ClusterTimeConfirmed => "cluster.time-confirmed",
     /// The free space of the content store passed a water mark; `to` names the new level.

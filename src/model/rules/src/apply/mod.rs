@@ -147,6 +147,7 @@ fn dispatch<T: Tables>(
     crate::control_plane::detachment::rules::check_action(context.tables, action)?;
     match action {
         Action::Cluster(action) => crate::control_plane::cluster::apply::apply(context, action),
+        Action::Destination(action) => crate::control_plane::destination::apply(context, action),
         Action::Server(action) => crate::control_plane::server::apply::apply(context, action),
         Action::Token(action) => crate::authentication::token::apply::apply(context, action),
         Action::Identity(action) => crate::authentication::identity::apply::apply(context, action),

@@ -5,6 +5,7 @@
 //! - `upgrade`: the way to a new version
 //! - `compatibility`: what machines of the previous version can run
 //! - `restore`: what happens after a backup is restored
+//! - `destination`: where backups and snapshots are copied to
 //! - `detachment`: the deployments that a restored cluster leaves alone
 //! - `lifecycle`: renaming and removing resources, and what they leave behind
 //! - `archive`: moving old records out of state
@@ -12,6 +13,7 @@
 pub mod archive;
 pub mod cluster;
 pub(crate) mod compatibility;
+pub(crate) mod destination;
 pub mod detachment;
 pub mod lifecycle;
 pub mod restore;

@@ -37,6 +37,7 @@ pub fn check<T: ReadTables>(
     let proposer = Proposer { tables, principal, rights };
     match action {
         Action::Cluster(_)
+        | Action::Destination(_)
         | Action::Server(_)
         | Action::Person(_)
         | Action::Registry(_)

@@ -36,6 +36,7 @@ pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleE
     }
     crate::network::domain::restored::begin(context.tables)?;
     crate::authentication::person::sign_ins::end_after_restore(context)?;
+    crate::control_plane::destination::begin_generation(context)?;
     super::access::suspend(context.tables)?;
     delete_first::<Presence, T>(context.tables, SCAN_RECORDS_MAX)?;
 

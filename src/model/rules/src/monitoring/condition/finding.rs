@@ -92,6 +92,10 @@ pub enum Cause {
         server: ServerName,
         every: Millis,
     },
+    DestinationFailing {
+        location: String,
+        why: String,
+    },
     CertificateFailing {
         host: HostName,
         why: String,

@@ -9,6 +9,7 @@ use swell_records::{
     certificate::HostCertificate,
     cluster::{Cluster, Level, actor_failure::ActorFailure},
     condition::ConditionKind,
+    data::Destination,
     fleet::{
         RegisteredGateway, connected, cordoned_of, existing_of,
         outdated::{MachineSample, OutdatedMachines},
@@ -57,6 +58,7 @@ pub fn find_in_state<T: ReadTables>(
     found.extend(of_gateways(tables)?);
     found.extend(of_outdated_machines(tables)?);
     found.extend(of_backups(&BackupStatus::load(tables)?, &servers, now));
+    found.extend(Destination::load(tables)?.and_then(of_destination));
     found.extend(of_tokens(tables, now)?);
     tables.for_each(Scan::all(), |one| found.extend(of_deployments::old_copies(&one, now)))?;
     tables.for_each(Scan::all(), |one: HostCertificate| found.extend(of_certificate(one, now)))?;
@@ -227,6 +229,11 @@ fn of_backups(status: &BackupStatus, servers: &Servers, now: Timestamp) -> Vec<F
         found.push(Finding { id: format!("server/{id}/backup"), ..finding });
     }
     found
+}
+
+fn of_destination(Destination { location, progress, .. }: Destination) -> Option<Finding> {
+    let cause = Cause::DestinationFailing { location, why: progress.failure? };
+    Some(Finding::of_cluster(ConditionKind::DestinationFailing, cause))
 }
 
 fn of_tokens<T: ReadTables>(tables: &T, now: Timestamp) -> Result<Option<Finding>, TablesError> {
