@@ -105,7 +105,8 @@ pub async fn run(
             | ServerToAgent::InventoryWanted
             | ServerToAgent::Addresses(_)
             | ServerToAgent::Distribution(_)
-            | ServerToAgent::Tasks(_) => {}
+            | ServerToAgent::Tasks(_)
+            | ServerToAgent::Volumes(_) => {}
             ServerToAgent::ReadUsage(_) => {
                 session.send(&AgentToServer::Usage(target.usage())).await?
             }

@@ -19,7 +19,7 @@ pub mod pieces;
 pub mod segments;
 pub mod serve;
 pub mod store;
-mod tree;
+pub mod tree;
 pub mod unpack;
 
 #[cfg(test)]

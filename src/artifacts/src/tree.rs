@@ -59,7 +59,7 @@ pub(super) fn as_path(bytes: &[u8]) -> PathBuf {
 
 /// Checks that `path` is valid for an entry: relative, made of plain names, and within the limits.
 /// The error describes the violation.
-pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
+pub fn check_path(path: &[u8]) -> Result<(), &'static str> {
     if path.is_empty() {
         return Err("it is empty");
     }
@@ -142,7 +142,7 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
 /// An open directory under which paths are resolved one component at a time, without following
 /// links. This stays safe even if the tree changes concurrently. `openat2` could do the same in one
 /// call, but older kernels and some container engines refuse it.
-pub(super) struct Root {
+pub struct Root {
     top: Arc<OwnedFd>,
     /// The most recently used directory. Entries come sorted, so the next entry is nearly always in
     /// the same directory.
@@ -155,7 +155,7 @@ const FOLDER: OFlag =
 impl Root {
     /// Opens the directory at `path` as the root. A link in `path` is followed, because the caller
     /// chose that path.
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
+    pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let top = nix::fcntl::open(path, flags, Mode::empty())?;
         Ok(Self { top: Arc::new(top), last: None })
@@ -183,7 +183,7 @@ impl Root {
 
     /// Returns the parent directory of `path`, and the last component. `path` must have passed
     /// [`check_path`].
-    pub(super) fn parent<'p>(&mut self, path: &'p [u8]) -> io::Result<(Arc<OwnedFd>, &'p [u8])> {
+    pub fn parent<'p>(&mut self, path: &'p [u8]) -> io::Result<(Arc<OwnedFd>, &'p [u8])> {
         match path.iter().rposition(|byte| *byte == b'/') {
             Some(slash) => Ok((self.folder(&path[..slash])?, &path[slash + 1..])),
             None => Ok((self.top.clone(), path)),

@@ -118,7 +118,7 @@ impl SealKey {
     }
 
     /// Derives 32 bytes that are specific to `purpose` and do not reveal this key.
-    pub(crate) fn derive(&self, purpose: &str) -> Zeroizing<Vec<u8>> {
+    pub fn derive(&self, purpose: &str) -> Zeroizing<Vec<u8>> {
         Zeroizing::new(
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), purpose.as_bytes())
                 .as_ref()

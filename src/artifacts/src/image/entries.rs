@@ -24,8 +24,10 @@ const HEADER_BYTES_MAX: u64 = 2 << 20;
 pub(super) const PATH_BYTES_MAX: usize = 4000;
 
 /// One entry, from which its content is read.
-pub(super) struct Entry<'a> {
-    inner: tar::Entry<'a, Metered>,
+pub struct Entry<'a> {
+    content: &'a mut dyn Read,
+    header: tar::Header,
+    size: u64,
     /// The target of a link. Empty for other entries.
     pub link_name: PathBuf,
     /// The names and values of the extended attributes.
@@ -34,9 +36,12 @@ pub(super) struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     /// Completes `inner` from the `headers` that were read for it. Also returns its absolute path.
-    fn new(inner: tar::Entry<'a, Metered>, headers: &[u8]) -> io::Result<(PathBuf, Self)> {
+    fn new(
+        inner: &'a mut tar::Entry<'_, impl Read>,
+        headers: &[u8],
+    ) -> io::Result<(PathBuf, Self)> {
         let Extensions { path, link_name, size, xattrs } = Extensions::parse(headers)?;
-        let header = inner.header();
+        let header = inner.header().clone();
         let as_path = |bytes: Vec<u8>| PathBuf::from(OsString::from_vec(bytes));
         let path = rooted(&as_path(path.unwrap_or_else(|| header.path_bytes().into_owned())))?;
         let link_name = link_name.or_else(|| Some(header.link_name_bytes()?.into_owned()));
@@ -44,38 +49,58 @@ impl<'a> Entry<'a> {
             let why = format!("{path:?} exceeds 8 GiB, and its name or an attribute has a newline");
             return Err(io::Error::other(why));
         }
-        Ok((path, Self { inner, link_name: as_path(link_name.unwrap_or_default()), xattrs }))
+        let link_name = as_path(link_name.unwrap_or_default());
+        Ok((path, Self { size: inner.size(), content: inner, header, link_name, xattrs }))
     }
 
+    /// The entry's own header. Its names and its size may be cut short.
     pub fn header(&self) -> &tar::Header {
-        self.inner.header()
+        &self.header
     }
 
     /// The size of the content, in bytes.
     pub fn size(&self) -> u64 {
-        self.inner.size()
+        self.size
     }
 }
 
 impl Read for Entry<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.inner.read(buffer)
+        self.content.read(buffer)
     }
 }
 
-/// A reader that hashes its bytes, and fails when more is read than `allowed` currently permits.
-struct Metered {
+/// A reader that hashes its bytes, and fails beyond the size of the largest layer.
+struct Hashed {
     inner: Box<dyn Read>,
+    total: u64,
+    hash: Sha256,
+}
+
+impl Read for Hashed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.inner.read(buffer)?;
+        self.total += count as u64;
+        if self.total > CONTENT_BYTES_MAX {
+            return Err(io::Error::other("the tar exceeds 64 GiB"));
+        }
+        self.hash.update(&buffer[..count]);
+        Ok(count)
+    }
+}
+
+/// A reader that fails when more is read than `allowed` currently permits.
+struct Metered<R> {
+    inner: R,
     allowed: Rc<Cell<u64>>,
     /// The offset at which the content of the last entry ends.
     content_end: Rc<Cell<u64>>,
     /// The bytes since the content of the last entry. None while content is being read.
     headers: Rc<RefCell<Option<Vec<u8>>>>,
     total: u64,
-    hash: Sha256,
 }
 
-impl Read for Metered {
+impl<R: Read> Read for Metered<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
         if count == 0 && self.total == self.content_end.get() {
@@ -89,14 +114,9 @@ impl Read for Metered {
         }
 
         self.total += count as u64;
-        match self.allowed.get().checked_sub(count as u64) {
-            Some(left) if self.total <= CONTENT_BYTES_MAX => self.allowed.set(left),
-            _ => {
-                let why = "the tar exceeds 64 GiB, or one of its headers exceeds 2 MiB";
-                return Err(io::Error::other(why));
-            }
-        }
-        self.hash.update(&buffer[..count]);
+        let left = self.allowed.get().checked_sub(count as u64);
+        self.allowed
+            .set(left.ok_or_else(|| io::Error::other("a header of the tar exceeds 2 MiB"))?);
         if let Some(headers) = self.headers.borrow_mut().as_mut() {
             headers.extend_from_slice(&buffer[..count]);
         }
@@ -107,18 +127,28 @@ impl Read for Metered {
 /// Calls `each` with every entry and its absolute path. Returns the digest of the uncompressed tar.
 pub(super) fn for_each<E: From<io::Error>>(
     bytes: impl Read + 'static,
-    mut each: impl FnMut(PathBuf, &mut Entry<'_>) -> Result<(), E>,
+    each: impl FnMut(PathBuf, &mut Entry<'_>) -> Result<(), E>,
 ) -> Result<Digest, E> {
+    let mut plain = Hashed { inner: decompress(bytes)?, total: 0, hash: Sha256::new() };
+    for_each_plain(&mut plain, each)?;
+    Ok(Digest(plain.hash.finalize().into()))
+}
+
+/// Calls `each` with every entry of an uncompressed tar of any size, and with its absolute path.
+/// Reads `plain` to its end. Returns whether the tar has the block of zeros that marks its end.
+pub fn for_each_plain<E: From<io::Error>>(
+    plain: impl Read,
+    mut each: impl FnMut(PathBuf, &mut Entry<'_>) -> Result<(), E>,
+) -> Result<bool, E> {
     let allowed = Rc::new(Cell::new(HEADER_BYTES_MAX));
     let content_end = Rc::new(Cell::new(0));
     let headers = Rc::new(RefCell::new(Some(Vec::new())));
     let mut archive = tar::Archive::new(Metered {
-        inner: decompress(bytes)?,
+        inner: plain,
         allowed: allowed.clone(),
         content_end: content_end.clone(),
         headers: headers.clone(),
         total: 0,
-        hash: Sha256::new(),
     });
 
     for entry in archive.entries()? {
@@ -129,7 +159,7 @@ pub(super) fn for_each<E: From<io::Error>>(
         } else {
             allowed.set(entry.size());
             let end = entry.raw_file_position().saturating_add(entry.size());
-            let (path, mut entry) = Entry::new(entry, &read)?;
+            let (path, mut entry) = Entry::new(&mut entry, &read)?;
             each(path, &mut entry)?;
             io::copy(&mut entry, &mut io::sink())?;
             content_end.set(end);
@@ -138,14 +168,14 @@ pub(super) fn for_each<E: From<io::Error>>(
         headers.replace(Some(Vec::new()));
     }
 
-    let mut rest = archive.into_inner();
-    io::copy(&mut rest, &mut io::sink())?;
-    Ok(Digest(rest.hash.finalize().into()))
+    let has_end = headers.take().is_some_and(|after_last| after_last.len() >= 512);
+    io::copy(&mut archive.into_inner(), &mut io::sink())?;
+    Ok(has_end)
 }
 
 /// Detects the compression from the first bytes. `docker save` records no media types, and
 /// registries report wrong ones.
-pub(super) fn decompress(mut bytes: impl Read + 'static) -> io::Result<Box<dyn Read>> {
+pub fn decompress(mut bytes: impl Read + 'static) -> io::Result<Box<dyn Read>> {
     let mut magic = [0; 4];
     bytes.read_exact(&mut magic)?;
     let whole = BufReader::with_capacity(256 << 10, io::Cursor::new(magic).chain(bytes));
@@ -157,7 +187,7 @@ pub(super) fn decompress(mut bytes: impl Read + 'static) -> io::Result<Box<dyn R
 }
 
 /// Normalizes `path` to an absolute path without `.` and `..`. Fails if the path escapes the root.
-pub(super) fn rooted(path: &Path) -> io::Result<PathBuf> {
+pub fn rooted(path: &Path) -> io::Result<PathBuf> {
     if path.as_os_str().len() > PATH_BYTES_MAX {
         return Err(io::Error::other(format!("a path exceeds {PATH_BYTES_MAX} bytes")));
     }

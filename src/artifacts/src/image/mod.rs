@@ -11,7 +11,7 @@
 
 mod changes;
 mod documents;
-mod entries;
+pub mod entries;
 mod error;
 mod extensions;
 mod file_tree;

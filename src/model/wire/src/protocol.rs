@@ -23,6 +23,7 @@ use swell_values::{
 };
 
 use crate::{
+    data::AssignedVolume,
     desired::{DesiredChange, DesiredRelease, DesiredTarget, StateVersion},
     distribution::{DistributionPlan, FetchReport},
     history::{Usage, UsageQuery},
@@ -175,6 +176,9 @@ pub enum ServerToAgent {
     },
     /// The open runs of tasks that are assigned to the target. Sent when they change.
     Tasks(Vec<AssignedTask>),
+    /// The volumes of which the target is a worker. Sent at the start of each session and when they
+    /// change, but never to an agent that awaits its upgrade.
+    Volumes(Vec<AssignedVolume>),
     /// The flags of one deployment of the target, as of `state_version`. Sent at the start of each
     /// session and whenever they change.
     Flags { state_version: StateVersion, values: Arc<FlagValues> },
