@@ -8,6 +8,7 @@
 pub mod access;
 pub mod build;
 pub mod cluster;
+pub mod data;
 pub mod event;
 pub mod fleet;
 pub mod open;
