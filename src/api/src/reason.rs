@@ -189,6 +189,15 @@ pub fn block(reason: &BlockReason) -> String {
         BlockReason::Accessory { accessory, rollout: None } => {
             format!("the accessory {accessory} is not healthy")
         }
+        BlockReason::Transfer(volume) => {
+            format!("the data of {} is being restored or moved", volume.deployment.pipeline)
+        }
+        BlockReason::Snapshot { volume, has_failed: false } => {
+            format!("a snapshot of {} is being taken", volume.deployment.pipeline)
+        }
+        BlockReason::Snapshot { volume, has_failed: true } => {
+            format!("the snapshot of {} before the migration failed", volume.deployment.pipeline)
+        }
         BlockReason::Restart => "targets are restarting in this environment".to_owned(),
         BlockReason::Recheck { rollout, is_held: false } => {
             format!("the release of {rollout} is being compared with the old one")

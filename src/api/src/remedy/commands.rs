@@ -116,6 +116,7 @@ pub(super) fn words(remedy: &Remedy) -> Words {
             run(purpose, format!("task resolve {task} {decision} --why TEXT"))
         }
         Remedy::ResumeAccess => run("an administrator resumes access", "cluster resume-access"),
+        Remedy::Data(remedy) => super::data::words(remedy),
         Remedy::Manage(command) => manage(command),
         Remedy::Look(subject) => look(subject),
         Remedy::Repeat(change) => steps::repeat(change),

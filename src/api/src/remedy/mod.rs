@@ -2,6 +2,7 @@
 
 mod button;
 mod commands;
+mod data;
 mod steps;
 mod words;
 

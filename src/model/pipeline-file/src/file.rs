@@ -193,6 +193,7 @@ impl PipelineFile {
             health: Default::default(),
             proxy: Default::default(),
             instances: None,
+            backup: Default::default(),
             ..service
         }
     }

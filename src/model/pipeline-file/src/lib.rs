@@ -7,6 +7,7 @@
 
 mod accessory;
 mod analysis;
+mod backup;
 mod build;
 mod check;
 mod command;
@@ -36,6 +37,7 @@ mod tests;
 mod written_forms;
 
 pub use self::{
+    backup::Backup,
     analysis::{Analysis, AnalysisMode, Inconclusive, Judge, Resources, Sticky},
     build::{Build, Cache, Image, Network, Package, Test},
     deploy::{Deploy, Order, Rollback, Spread, Strategy, WAVES_MAX},

@@ -18,6 +18,7 @@ use crate::{
     Health, Probe, ProxySettings, StaticFiles, Thousandths,
     build::{SECRETS_MAX, VariableName, read_env, read_secret_name},
     command::{read_args, read_command},
+    backup::Backup,
     data::{Data, read_disposable, read_search_path},
     quantities::exact_size_if_any,
     read::Value,
@@ -107,6 +108,9 @@ pub struct Service {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(skip)]
     pub mounts: BTreeMap<String, String>,
+    /// How snapshots of `data` are taken. Write `backup = false` for a cache, which needs none.
+    #[serde(skip_serializing_if = "Backup::is_default")]
+    pub backup: Backup,
     /// Paths whose files may be lost when an instance stops, such as a cache. A database file or an
     /// image's volume there does not raise the condition `data-at-risk`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -146,6 +150,7 @@ impl Default for Service {
             user: None,
             data: Vec::new(),
             mounts: BTreeMap::new(),
+            backup: Backup::default(),
             disposable: Vec::new(),
             inherits: Vec::new(),
             limits: Limits::default(),
@@ -329,6 +334,7 @@ impl Service {
                 .filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?)))
                 .collect(),
             user: section.opt("user", read_user),
+            backup: section.or("backup", Backup::default(), |it| Backup::read(it, !data.is_empty())),
             data,
             mounts,
             disposable: section.or("disposable", Vec::new(), read_disposable),

@@ -77,6 +77,7 @@ permissions! {
     Manage, "manage", "rename or remove a repository or a pipeline";
     ChangeSource, "change-source", "change the source or the file, or unprotect a branch";
     ManageSecrets, "manage-secrets", "manage secrets";
+    ManageData, "manage-data", "restore, move, import, export or delete data";
     ManageDomains, "manage-domains", "manage domains";
     ManageImages, "manage-images", "manage images";
     ManageMembers, "manage-members", "manage grants and service accounts";

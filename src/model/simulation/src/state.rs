@@ -206,6 +206,7 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         | RolloutAction::Reconfigure { .. }
         | RolloutAction::ApplyAccessory(_) => return None,
         RolloutAction::StartAccessories { rollout }
+        | RolloutAction::TakeSnapshots { rollout }
         | RolloutAction::Start { rollout, .. }
         | RolloutAction::Reject { rollout, .. }
         | RolloutAction::AssignTargets { rollout, .. }

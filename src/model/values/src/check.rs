@@ -10,6 +10,10 @@ pub enum Check {
     LiveAttempt,
     /// Only the live attempt changes its build.
     Fence,
+    /// No rule expires the newest good snapshot of a volume.
+    NewestSnapshotKept,
+    /// A restore or move saves and replaces data only after its service has stopped.
+    TransferAwaitsStop,
     /// A command from another epoch is rejected.
     Epoch,
     /// Assigning a release to targets respects `max_unavailable` and `spread`.

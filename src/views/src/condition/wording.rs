@@ -10,6 +10,7 @@ use swell_records::{
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
     fleet::observation::InstanceWarning,
+    data::VolumeName,
     placement::OldCopy,
     remedy::Wait,
 };
@@ -18,8 +19,9 @@ use swell_rules::monitoring::{
     failing_requests::Advice,
     health::ServiceHealth,
 };
+use swell_rules::monitoring::condition::DataProblem;
 use swell_values::{
-    ids::{DeploymentId, ServiceName},
+    ids::{DeploymentId, ServiceName, TargetName},
     subject::Subject,
     units::Timestamp,
 };
@@ -74,6 +76,36 @@ fn of_old_copy(deployment: &DeploymentId, copy: &OldCopy) -> Wording {
         ),
     )
     .detail(detail)
+}
+
+/// The summary and the detail of a volume's condition.
+fn of_data(volume: &VolumeName, target: &TargetName, problem: &DataProblem) -> (String, String) {
+    let newest = |what: &str, at: &Option<Timestamp>| match at {
+        Some(at) => format!("the newest {what} is from {}", utc(*at)),
+        None => format!("there is no {what} yet"),
+    };
+    match problem {
+        DataProblem::Damaged { snapshot, why } => {
+            (format!("Snapshot {snapshot} of {volume} is damaged"), why.clone())
+        }
+        DataProblem::Failed(failure) => {
+            (format!("The snapshot of {volume} failed"), failure.why.clone())
+        }
+        DataProblem::Overdue { newest: at } => {
+            (format!("The snapshot of {volume} is overdue"), newest("snapshot", at))
+        }
+        DataProblem::WalBroken(failure) => {
+            (format!("The newest rows of {volume} are not being saved"), failure.why.clone())
+        }
+        DataProblem::NotCopied { safe_until } => (
+            format!("The destination lacks the newest data of {volume}"),
+            newest("copy there", safe_until),
+        ),
+        DataProblem::NoDestination => (
+            format!("The data of {volume} has no copy off the cluster's machines"),
+            format!("it is on {target}, and its snapshots are only in the content store"),
+        ),
+    }
 }
 
 fn utc(at: Timestamp) -> String {
@@ -180,6 +212,15 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
             &reason::targets(targets),
         ),
         Cause::OldCopy { deployment, copy } => of_old_copy(deployment, copy),
+        Cause::Data { volume, target, problem } => {
+            let (summary, detail) = of_data(volume, target, problem);
+            Wording::new(summary, steps(finding, None)).detail(detail)
+        }
+        Cause::TooManyVolumes { deployment, service, most } => Wording::new(
+            format!("Service {service} of {} gets no snapshots", named(deployment)),
+            steps(finding, None),
+        )
+        .detail(format!("it has data on more than {most} targets")),
         Cause::IsolationReduced(targets) => reduced_isolation(&reason::targets(targets)),
         Cause::DiskFull(targets) => Wording::new(
             format!("The disk is full on {}", reason::targets(targets)),

@@ -44,6 +44,14 @@ pub enum ConditionKind {
     DataAtRisk,
     /// Data was moved from an unreachable target, where it may have changed since.
     OldCopy,
+    /// A part of a snapshot has no intact copy.
+    DataDamaged,
+    /// The last snapshot of a service's data failed, or none was taken when it was due.
+    DataSnapshotFailed,
+    /// PostgreSQL's WAL is not being saved, or has a gap.
+    WalBroken,
+    /// The destination lacks the newest snapshot or WAL of a service's data.
+    DataNotCopied,
     /// An instance has filled its writable layer.
     LayerFull,
     /// Some agents may not give instances their own process namespaces.
@@ -80,6 +88,8 @@ pub enum ConditionKind {
     TokensExpiring,
     /// Machines still run the previous version.
     AwaitsUpgrade,
+    /// Services have data, and the cluster has no destination for their backups.
+    NoDestination,
     /// A rollout is paused or has failed, and does not continue until a person decides.
     NeedsDecision,
     /// The last rollout of a deployment was rolled back.
@@ -98,9 +108,10 @@ impl ConditionKind {
     }
 
     /// Whether something is broken, so that `swell doctor` fails and people are notified. The other
-    /// kinds are notices about builds and rollouts, which have notifications of their own.
+    /// kinds are notices: of builds and rollouts, which have notifications of their own, and of a
+    /// risk that an administrator may have chosen.
     pub const fn is_failure(self) -> bool {
-        !matches!(self, Self::NeedsDecision | Self::RolledBack | Self::BuildFailed)
+        !matches!(self, Self::NoDestination | Self::NeedsDecision | Self::RolledBack | Self::BuildFailed)
     }
 
     /// Whether the health of the condition's deployment reports the same problem.

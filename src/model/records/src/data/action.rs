@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use swell_values::{
     digest::Digest,
-    ids::{DeploymentId, RolloutId, TargetName},
+    ids::{DeploymentId, TargetName},
     units::{Millis, Timestamp},
 };
 
 use super::{
     job::{FailureKind, JobReport},
+    names::VolumeKey,
     snapshot::Moment,
-    volume::{Volume, VolumeKey},
+    volume::Volume,
 };
 
 /// Actions on volumes. People propose them, unless a variant says otherwise.
@@ -37,8 +38,6 @@ pub enum DataAction {
     Remove { volume: VolumeKey, snapshot: Option<u64>, why: Option<String> },
     /// Takes the steps that are due for the volumes of a deployment. Proposed by the leader.
     Advance { deployment: DeploymentId },
-    /// Asks for the snapshots that a deploy needs before it starts. Proposed by the leader.
-    Guard { rollout: RolloutId },
     /// Records a report on a job: `data.snapshot-taken`, `data.snapshot-failed`. Proposed on behalf
     /// of the job's agent, after the server has found all objects of a stored snapshot.
     Report { volume: VolumeKey, job: u64, report: JobReport },
@@ -64,6 +63,37 @@ pub enum DataAction {
     /// Takes over the snapshots from the destination's record of a volume, which may be newer than
     /// the backup that the cluster was restored from. Proposed by the restore, or by an admin.
     Adopt(Box<Volume>),
+}
+
+impl DataAction {
+    /// The volume that it names. None if it names a whole deployment, or brings its own volume.
+    pub fn volume(&self) -> Option<&VolumeKey> {
+        self.subject().ok()
+    }
+
+    /// The deployment whose data it concerns.
+    pub fn deployment(&self) -> &DeploymentId {
+        self.subject().map_or_else(|deployment| deployment, |volume| &volume.deployment)
+    }
+
+    fn subject(&self) -> Result<&VolumeKey, &DeploymentId> {
+        match self {
+            Self::TakeSnapshot { volume }
+            | Self::Restore(RestoreRequest { volume, .. })
+            | Self::Move { volume, .. }
+            | Self::Cancel { volume }
+            | Self::Import { volume, .. }
+            | Self::Export { volume, .. }
+            | Self::Remove { volume, .. }
+            | Self::Report { volume, .. }
+            | Self::ExtendWal { volume, .. }
+            | Self::FailWal { volume, .. }
+            | Self::RecordCopy { volume, .. }
+            | Self::RecordDamage { volume, .. } => Ok(volume),
+            Self::Advance { deployment } => Err(deployment),
+            Self::Adopt(volume) => Err(&volume.deployment),
+        }
+    }
 }
 
 /// A request to put a snapshot in the place of a volume's data.

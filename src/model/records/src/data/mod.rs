@@ -3,6 +3,8 @@
 mod action;
 mod destination;
 mod job;
+mod names;
+mod rejection;
 mod snapshot;
 mod transfer;
 mod volume;
@@ -13,7 +15,9 @@ pub use self::{
         BucketAccess, CopyProgress, Destination, DestinationAction, DestinationSettings,
     },
     job::{Failure, FailureKind, Job, JobReport, Source, Work},
+    names::{Home, TransferHold, VolumeId, VolumeKey, VolumeName},
+    rejection::DataRejection,
     snapshot::{Cause, Mark, Method, Moment, Snapshot, Until, Wal},
     transfer::{Purpose, Stage, Transfer},
-    volume::{Guard, GuardState, Home, Volume, VolumeId, VolumeKey},
+    volume::{Basis, Guard, GuardState, Volume},
 };

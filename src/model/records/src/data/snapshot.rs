@@ -102,8 +102,8 @@ pub struct Wal {
 pub struct Mark {
     pub rollout: RolloutId,
     pub at: Timestamp,
-    /// The position (LSN) that the agent reported.
-    pub position: u64,
+    /// The position (LSN) that the agent reported. None if it was busy, so that the time counts.
+    pub position: Option<u64>,
     /// The application's release before that deploy.
     pub application: Option<ReleaseId>,
 }

@@ -7,8 +7,8 @@ use utoipa::ToSchema;
 
 use super::{
     job::Failure,
+    names::Home,
     snapshot::{Moment, Until},
-    volume::Home,
 };
 
 /// A restore or a move.

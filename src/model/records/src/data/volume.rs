@@ -1,61 +1,22 @@
 //! A volume: the data directories of one instance, with their snapshots.
 
-use std::{collections::BTreeSet, fmt, num::ParseIntError, str::FromStr};
+use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    ids::{DeploymentId, RolloutId, ServiceName, TargetName},
+    ids::{DeploymentId, ReleaseId, RolloutId, ServiceName, TaskId},
+    secret::SecretId,
     units::Timestamp,
 };
 
 use super::{
-    job::{Failure, Job},
-    snapshot::{Method, Snapshot},
+    job::{Failure, Job, Work},
+    names::{Home, VolumeId, VolumeKey, VolumeName},
+    snapshot::{Cause, Method, Snapshot},
     transfer::Transfer,
 };
 use crate::tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, TablesError};
-
-/// Identifies a volume in all generations of the cluster. The key that encrypts its snapshots is
-/// derived from it. Written as 16 hexadecimal digits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct VolumeId(pub u64);
-
-impl fmt::Display for VolumeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
-
-impl FromStr for VolumeId {
-    type Err = ParseIntError;
-
-    fn from_str(text: &str) -> Result<Self, ParseIntError> {
-        u64::from_str_radix(text, 16).map(Self)
-    }
-}
-
-/// Names a volume in commands and requests.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct VolumeKey {
-    pub deployment: DeploymentId,
-    pub id: VolumeId,
-}
-
-impl VolumeKey {
-    /// The key of the volume's record.
-    pub fn key(&self) -> Key {
-        Key::all().then_deployment(&self.deployment).then(self.id.0)
-    }
-}
-
-/// A target, by its number and by the name that it had when it was chosen.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Home {
-    pub index: u32,
-    pub name: TargetName,
-}
 
 /// The data directories that one instance has, together with the services that share them. A volume
 /// keeps its identity when its data moves, and outlives its deployment until a person removes it.
@@ -85,6 +46,8 @@ pub struct Volume {
     pub last_number: u64,
     /// What an agent has to do now.
     pub job: Option<Job>,
+    /// What the snapshot of that job will record.
+    pub basis: Basis,
     /// Why the last attempt at a snapshot failed. The next one that succeeds clears it.
     pub failure: Option<Failure>,
     /// Why PostgreSQL's WAL is not being saved. The next piece that arrives clears it.
@@ -97,6 +60,15 @@ pub struct Volume {
     pub left_behind: RoaringBitmap,
     /// The log index at which an agent's orders last changed.
     pub revision: u64,
+}
+
+/// What belonged to the data when a job began. The fields are those of [`Snapshot`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Basis {
+    pub release: Option<ReleaseId>,
+    pub application: Option<ReleaseId>,
+    pub secrets: BTreeMap<SecretId, u32>,
+    pub undone_migrations: Vec<TaskId>,
 }
 
 /// A snapshot or restore point that a deploy waits for.
@@ -119,6 +91,31 @@ pub enum GuardState {
 }
 
 impl Volume {
+    /// A volume that is in use, and has no id, directories or snapshots yet.
+    pub fn new(deployment: DeploymentId, service: ServiceName, home: Home, now: Timestamp) -> Self {
+        Self {
+            deployment,
+            id: VolumeId(0),
+            service,
+            directories: BTreeSet::new(),
+            home,
+            is_in_use: true,
+            is_exempt: false,
+            is_orphaned: false,
+            since: now,
+            snapshots: Vec::new(),
+            last_number: 0,
+            job: None,
+            basis: Basis::default(),
+            failure: None,
+            wal_failure: None,
+            guard: None,
+            transfer: None,
+            left_behind: RoaringBitmap::new(),
+            revision: 0,
+        }
+    }
+
     /// Reads one volume.
     pub fn load<T: ReadTables>(tables: &T, key: &VolumeKey) -> Result<Option<Self>, TablesError> {
         tables.get(&key.key())
@@ -147,6 +144,19 @@ impl Volume {
         VolumeKey { deployment: self.deployment.clone(), id: self.id }
     }
 
+    /// Its name for people, with no more than tells it from the others of its deployment.
+    pub fn name<T: ReadTables>(&self, tables: &T) -> Result<VolumeName, TablesError> {
+        let mut others = Self::of(tables, &self.deployment)?;
+        others.retain(|other| other.id != self.id);
+        let has_other_service = others.iter().any(|other| other.service != self.service);
+        let has_other_instance = others.iter().any(|other| other.service == self.service);
+        Ok(VolumeName {
+            key: self.volume_key(),
+            service: has_other_service.then(|| self.service.clone()),
+            from: has_other_instance.then(|| self.home.name.clone()),
+        })
+    }
+
     /// The snapshot with this number, if it is still kept.
     pub fn snapshot(&self, number: u64) -> Option<&Snapshot> {
         self.snapshots.iter().find(|snapshot| snapshot.number == number)
@@ -157,9 +167,53 @@ impl Volume {
         self.snapshots.iter().rev().filter(|snapshot| snapshot.damage.is_none())
     }
 
+    /// The good snapshots that were taken of the data itself, and not imported, newest first.
+    pub fn own(&self) -> impl Iterator<Item = &Snapshot> {
+        self.good().filter(|snapshot| snapshot.cause != Cause::Import)
+    }
+
+    /// The data that the last restore has replaced. A restore that failed has replaced nothing.
+    pub fn replaced_by_restore(&self) -> Option<&Snapshot> {
+        let mut replaced = self.snapshots.iter().filter(|it| it.cause == Cause::Restore);
+        replaced.rfind(|snapshot| snapshot.at <= self.since)
+    }
+
+    /// Whether a service with these entries in `data` uses the volume.
+    pub fn is_used_by(&self, entries: &[String]) -> bool {
+        entries.iter().any(|entry| self.directories.contains(entry))
+    }
+
+    /// Whether another job may begin. A scheduled snapshot gives way to any other.
+    pub fn is_free(&self) -> bool {
+        let work = self.job.as_ref().map(|job| &job.work);
+        matches!(work, None | Some(Work::Snapshot { cause: Cause::Schedule, .. }))
+    }
+
+    /// Stops saving the WAL.
+    pub fn close_chains(&mut self) {
+        let chains = self.snapshots.iter_mut().filter_map(|snapshot| snapshot.wal.as_mut());
+        chains.for_each(|wal| wal.is_open = false);
+        self.wal_failure = None;
+    }
+
+    /// Notes that the data is no longer what the snapshots so far were taken of.
+    pub fn begin_anew(&mut self, now: Timestamp) {
+        self.close_chains();
+        self.since = now;
+        self.job = None;
+        self.failure = None;
+    }
+
+    /// Ends the wait of the deploy that has asked for a snapshot, if one waits.
+    pub fn settle_guard(&mut self, state: GuardState, at: Timestamp) {
+        if let Some(guard) = self.guard.as_mut().filter(|it| it.state == GuardState::Wanted) {
+            *guard = Guard { state, at, ..*guard };
+        }
+    }
+
     /// The latest moment that the destination could bring back.
     pub fn safe_until(&self) -> Option<Timestamp> {
-        self.good().filter_map(|snapshot| snapshot.safe_until).max()
+        self.own().filter_map(|snapshot| snapshot.safe_until).max()
     }
 
     /// The snapshots to which the home target adds WAL.

@@ -344,6 +344,30 @@ names! {
     FlagChanged => "flag.changed",
     /// Failures rose within five minutes of a flag's change.
     FlagSuspected => "flag.suspected",
+    /// A person asked for a snapshot of a service's data.
+    DataSnapshotRequested => "data.snapshot-requested",
+    /// The content store has a new snapshot.
+    DataSnapshotTaken => "data.snapshot-taken",
+    /// A snapshot could not be taken.
+    DataSnapshotFailed => "data.snapshot-failed",
+    /// A part of a snapshot has no intact copy.
+    DataSnapshotDamaged => "data.snapshot-damaged",
+    /// A person deleted a snapshot.
+    DataSnapshotRemoved => "data.snapshot-removed",
+    /// PostgreSQL's saved WAL has a gap, so a new base backup is taken.
+    DataWalBroken => "data.wal-broken",
+    /// A person began to restore a service's data.
+    DataRestoreStarted => "data.restore-started",
+    /// A person began to move a service's data to another target.
+    DataMoveStarted => "data.move-started",
+    /// A restore or move has ended, and the new data is in charge.
+    DataTransferDone => "data.transfer-done",
+    /// A restore or move has failed or was canceled, and the former data stays in charge.
+    DataTransferFailed => "data.transfer-failed",
+    /// A person uploaded files as a snapshot.
+    DataImported => "data.imported",
+    /// A person downloaded a snapshot.
+    DataExported => "data.exported",
     /// A run of a task was created and waits for a target.
     TaskQueued => "task.queued",
     /// An idempotent task runs again because its result is unknown.
@@ -550,6 +574,7 @@ names! {
     SizeBytes => "size_bytes",
     Skipped => "skipped",
     /// A condition in a sentence.
+    Snapshot => "snapshot",
     Summary => "summary",
     Target => "target",
     Targets => "targets",
@@ -608,6 +633,7 @@ impl EventKind {
                 | FleetPresenceChanged
                 | RolloutBlocked
                 | RolloutPromotionMet
+                | DataSnapshotTaken
                 | TaskStarted
                 | TaskQueued
                 | RolloutStarted

@@ -17,6 +17,12 @@ pub struct Fence {
     /// The log index at which targets were last added. No earlier report can name it.
     pub number: u64,
     pub targets: RoaringBitmap,
+    /// Those of `targets` that stay fenced until a restore or move lets them go.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub held: RoaringBitmap,
+    /// Those of `held` that have reported that their instances are gone.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub answered: RoaringBitmap,
 }
 
 impl Fence {

@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, fmt};
 use serde::{Deserialize, Serialize};
 use swell_values::ids::{DeploymentId, ServiceName, TargetName};
 
+use crate::data::VolumeName;
+
 /// Why a command that affects a placement is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
@@ -15,7 +17,14 @@ pub enum PlacementRejection {
         "service {service} of {deployment} has data on {target}, so no other target can replace \
          that instance"
     )]
-    BoundOutage { deployment: DeploymentId, service: ServiceName, target: TargetName },
+    BoundOutage {
+        deployment: DeploymentId,
+        service: ServiceName,
+        target: TargetName,
+        /// The volume that could be moved first. Version 0.2.0 left it out.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        volume: Option<VolumeName>,
+    },
     /// A release would stop a bound instance, because it selects other targets.
     #[error(
         "service {service} of {deployment} has its data on {target}, which the environment or this \

@@ -21,6 +21,7 @@ use crate::{
     accessory::AccessoryRejection,
     archive::ArchiveRejection,
     cluster::clock::CLOCK_CONFIRM_AFTER,
+    data::DataRejection,
     domain::DomainRejection,
     fleet::outdated::MachineSample,
     identity::IdentityRejection,
@@ -83,6 +84,12 @@ impl From<ServerRejection> for RuleError {
 impl From<AccessoryRejection> for RuleError {
     fn from(rejection: AccessoryRejection) -> Self {
         Self::Rejected(Rejection::Accessory(Box::new(rejection)))
+    }
+}
+
+impl From<DataRejection> for RuleError {
+    fn from(rejection: DataRejection) -> Self {
+        Self::Rejected(Rejection::Data(Box::new(rejection)))
     }
 }
 
@@ -214,6 +221,8 @@ pub enum Rejection {
     Placement(Box<PlacementRejection>),
     #[error(transparent)]
     Accessory(Box<AccessoryRejection>),
+    #[error(transparent)]
+    Data(Box<DataRejection>),
     #[error(transparent)]
     Domain(Box<DomainRejection>),
     #[error(transparent)]
@@ -408,6 +417,7 @@ impl Rejection {
             Rejection::Task(rejection) => rejection.code(),
             Rejection::Placement(rejection) => rejection.code(),
             Rejection::Accessory(rejection) => rejection.code(),
+            Rejection::Data(rejection) => rejection.code(),
             Rejection::Domain(rejection) => rejection.code(),
             Rejection::Team(rejection) => rejection.code(),
             Rejection::Forbidden(forbidden) => forbidden.code(),

@@ -5,6 +5,7 @@
 //! A list of remedies holds alternatives, the best one first. A remedy for a refusal either takes
 //! the place of the refused command, or removes what stood in its way.
 
+mod data;
 mod look;
 mod manage;
 mod repeat;
@@ -20,6 +21,7 @@ use swell_values::ids::{
 use crate::{placement::MovedData, restore::Consent, task::Decision};
 
 pub use self::{
+    data::DataRemedy,
     look::{Listing, Look},
     manage::Manage,
     repeat::Repeat,
@@ -116,6 +118,8 @@ pub enum Remedy {
     Repeat(Repeat),
     /// A command on something other than what runs, such as access, builds or servers.
     Manage(Manage),
+    /// A command or a step that concerns snapshots.
+    Data(DataRemedy),
     /// Something to read. It changes nothing.
     Look(Look),
     /// Something that ends by itself.
@@ -148,6 +152,12 @@ macro_rules! into_remedy {
 }
 
 into_remedy!(Repeat, Manage, Look, Wait, Step);
+
+impl From<DataRemedy> for Remedy {
+    fn from(remedy: DataRemedy) -> Self {
+        Remedy::Data(remedy)
+    }
+}
 
 impl From<Listing> for Remedy {
     fn from(listing: Listing) -> Self {

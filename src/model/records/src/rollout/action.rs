@@ -56,6 +56,8 @@ pub enum RolloutAction {
     /// Creates releases and rollouts for the accessories that a waiting deploy needs and that do
     /// not run: `release.created`, `rollout.created`. Cancels the deploy if one is refused.
     StartAccessories { rollout: RolloutId },
+    /// Asks for the snapshots that a waiting deploy needs. Appends no event.
+    TakeSnapshots { rollout: RolloutId },
     /// Starts a rollout that is no longer blocked, with the given plan: `rollout.started`.
     Start {
         rollout: RolloutId,

@@ -17,6 +17,7 @@ use super::{
     watch::{Recheck, Watch, WatchOutcome},
 };
 use crate::{
+    data::TransferHold,
     failing_requests::{FailingRequests, RequestFault},
     flag::watch::FlagWatch,
     placement::{Fence, OldCopy, Placement},
@@ -155,6 +156,9 @@ pub struct Deployment {
     /// The data that was left on unreachable targets, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub old_copies: Vec<OldCopy>,
+    /// Set while its data, or that of one of its accessories, is being restored or moved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<TransferHold>,
     /// The log index of its last change; 0 before it was first stored.
     #[serde(default)]
     pub revision: u64,
@@ -362,6 +366,7 @@ impl Deployment {
             data_at_risk: RoaringBitmap::new(),
             fence: Fence::default(),
             old_copies: Vec::new(),
+            transfer: None,
             revision: 0,
         }
     }

@@ -16,7 +16,7 @@ use swell_values::{
 };
 
 use super::processes::ProcessEvidence;
-use crate::{
+use crate::{data::VolumeKey, 
     fleet::{Freeze, Target},
     gate::Gate,
     protection::Promotion,
@@ -77,6 +77,10 @@ pub enum BlockReason {
     },
     /// An accessory is being deployed by `rollout`, or else is not healthy.
     Accessory { accessory: PipelineName, rollout: Option<RolloutId> },
+    /// The data of the application is being restored or moved.
+    Transfer(VolumeKey),
+    /// The snapshot that comes before the deploy is being taken, or has failed.
+    Snapshot { volume: VolumeKey, has_failed: bool },
     /// The leader has not planned the rollout yet.
     Planning,
 }
@@ -372,6 +376,8 @@ impl WaitReason {
             WaitReason::Blocked(BlockReason::Rollout(_)) => "rollout",
             WaitReason::Blocked(BlockReason::Restart) => "restart",
             WaitReason::Blocked(BlockReason::Accessory { .. }) => "accessory",
+            WaitReason::Blocked(BlockReason::Transfer(_)) => "data-transfer",
+            WaitReason::Blocked(BlockReason::Snapshot { .. }) => "snapshot",
             WaitReason::Blocked(BlockReason::Recheck { .. }) => "recheck",
             WaitReason::Blocked(BlockReason::Frozen(_)) => "frozen",
             WaitReason::Blocked(BlockReason::Planning) => "planning",

@@ -128,6 +128,12 @@ pub struct Migration {
     pub build: BuildId,
     /// Digest of its command.
     pub command: Digest,
+    /// When it succeeded. None if it was skipped, or ran under version 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Timestamp>,
+    /// Whether the data was restored to a moment before it, so that it counts as not run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_undone: bool,
 }
 
 /// The schedule of a task of the stable release.
@@ -192,7 +198,7 @@ impl TaskHistory {
         &'h self,
         goal: &'h ReleaseId,
     ) -> impl Iterator<Item = &'h Migration> {
-        self.migrations.iter().rev().filter(move |migration| migration.release > *goal)
+        self.migrations.iter().rev().filter(move |it| it.release > *goal && !it.is_undone)
     }
 }
 

@@ -143,6 +143,7 @@ fn dispatch<T: Tables>(
     action: &Action,
 ) -> Result<Subject, RuleError> {
     crate::workload::accessory::refusals::check_action(action)?;
+    crate::workload::data::apply::check_action(context.tables, action)?;
     check_dependents(context.tables, action)?;
     crate::control_plane::detachment::rules::check_action(context.tables, action)?;
     match action {
@@ -176,9 +177,11 @@ fn dispatch<T: Tables>(
             let subject = crate::workload::placement::apply::apply(context, action)?;
             if let PlacementAction::Move(request) = action {
                 fenced::follow_move(context, &request.deployment)?;
+                crate::workload::data::apply::after_rebinding(context, request)?;
             }
             Ok(subject)
         }
+        Action::Data(action) => crate::workload::data::apply::apply(context, action),
         Action::Domain(action) => crate::network::domain::apply::apply(context, action),
         Action::Flag(action) => crate::workload::flag::apply::apply(context, action),
         Action::AllowDataLoss(action) => {

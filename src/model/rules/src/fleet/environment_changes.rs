@@ -137,6 +137,9 @@ pub(super) fn rename<T: Tables>(
     shared_targets::follow_environment(context.tables, name, Some(to), context.index)?;
     crate::network::domain::lifecycle::follow_environment(context, name, Some(to))?;
     crate::authorization::ownership::follow_environment(context.tables, name, Some(to))?;
+    crate::workload::data::relocate(context.tables, |id| {
+        (id.environment == *name).then(|| Some(DeploymentId::new(&id.pipeline, to)))
+    })?;
     task::lifecycle::relocate(context, |at, pipeline| {
         (at == name).then(|| Some((to.clone(), pipeline.clone())))
     })?;
@@ -154,6 +157,7 @@ pub(super) fn remove<T: Tables>(
     crate::network::domain::lifecycle::follow_environment(context, name, None)?;
     crate::authorization::ownership::follow_environment(context.tables, name, None)?;
     let subject = Subject::Environment(name.clone());
+    crate::workload::data::relocate(context.tables, |id| (id.environment == *name).then_some(None))?;
     task::lifecycle::relocate(context, |at, _| (at == name).then_some(None))?;
     context.event(subject.clone(), EventKind::EnvironmentRemoved);
     Ok(subject)

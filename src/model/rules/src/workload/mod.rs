@@ -10,6 +10,7 @@
 //! - `labels`: the labels that machines may claim
 //! - `task`: commands that run once, such as migrations
 //! - `accessory`: databases and caches that are deployed apart from their application
+//! - `data`: snapshots of the services' data, and its restores and moves
 //! - `data_at_risk`: the database files that instances would lose
 //! - `secret`: secrets, their versions, and who may use them
 //! - `flag`: feature flags
@@ -17,6 +18,7 @@
 pub mod accessory;
 pub mod assignment;
 pub mod availability;
+pub mod data;
 pub mod data_at_risk;
 pub(crate) mod fence;
 pub mod flag;

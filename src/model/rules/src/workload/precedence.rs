@@ -3,6 +3,7 @@
 //! activity looks at another one's record. This module reads nothing but the deployment.
 
 use swell_records::{
+    data::{DataRejection, TransferHold},
     rejection::{InvalidValue, Rejection, RuleError},
     restore::RestoreRejection,
     rollout::{BlockReason, Deployment, Quarantined},
@@ -14,9 +15,12 @@ use swell_values::subject::Subject;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Activity {
     /// After a restore, the targets may know better than the state what should run. Every other
-    /// activity would act on the backup's idea, so all of them wait. The exception is a deploy,
-    /// because that is how a person says what should run.
+    /// activity would act on the backup's idea, so all of them wait. The exceptions are a
+    /// deploy and a transfer, by which a person says what should run, and on which data.
     Detachment,
+    /// A restore or move has begun to stop instances. Nothing could become healthy until it lets
+    /// them start again, so even a rollback waits. A person can cancel it.
+    DataSwitch,
     /// A rollback that is requested and has not started. Users are suffering, so it is the only
     /// activity that interrupts others: its start ends the running rollout and the restart.
     Rollback,
@@ -26,6 +30,9 @@ pub(crate) enum Activity {
     /// A restart that has begun. A deploy would mistake the restarting targets for failed ones, so
     /// it waits. That takes one batch at most, because the next batch is a [`Self::Restart`].
     RunningRestart,
+    /// A restore or move that is fetching its data, or waits to switch. It has staged the data for
+    /// the release that runs, so deploys wait.
+    Transfer,
     /// The start of a deploy that skips its bakes. A person has said that it is the fix, which
     /// makes the outcome of a recheck irrelevant.
     UrgentDeploy,
@@ -79,6 +86,7 @@ enum Impact {
 impl Activity {
     fn impact(self) -> Impact {
         match self {
+            Self::DataSwitch | Self::Transfer => Impact::TakesOver,
             Self::Detachment | Self::Quarantine => Impact::Harmless,
             Self::Recheck | Self::Move | Self::Healing | Self::WarmStop => Impact::Harmless,
             Self::RunningRestart | Self::Restart => Impact::Stops,
@@ -113,11 +121,12 @@ pub(crate) fn yields_to(
     activity: Activity,
     next: Activity,
 ) -> Option<Hold> {
-    let is_deploy = matches!(activity, Activity::UrgentDeploy | Activity::Deploy);
+    let may_attach =
+        matches!(activity, Activity::UrgentDeploy | Activity::Deploy | Activity::Transfer);
     holds(deployment, next)
         .into_iter()
         .filter(|hold| hold.by < activity && activity.impact() >= hold.from)
-        .filter(|hold| !(hold.by == Activity::Detachment && is_deploy))
+        .filter(|hold| !(hold.by == Activity::Detachment && may_attach))
         .min_by_key(|hold| hold.by)
 }
 
@@ -148,6 +157,11 @@ fn holds(deployment: &Deployment, next: Activity) -> Vec<Hold> {
     if deployment.is_detached() {
         let refusal = RestoreRejection::Detached(deployment.id()).into();
         hold(Activity::Detachment, Impact::Harmless, None, refusal);
+    }
+    if let Some(TransferHold { volume, is_switching }) = deployment.transfer.clone() {
+        let by = if is_switching { Activity::DataSwitch } else { Activity::Transfer };
+        let refusal = DataRejection::Transferring(volume.clone().into()).into();
+        hold(by, Impact::Stops, Some(BlockReason::Transfer(volume)), refusal);
     }
     if let Some(id) = deployment.rollback {
         hold(Activity::Rollback, Impact::Stops, Some(BlockReason::Rollout(id)), held(id));

@@ -201,6 +201,8 @@ impl DesiredRelease {
                 env: release.file.env_of(name, environment),
                 // Only gateways use these. Agents remember who may call, for a restored cluster.
                 proxy: settings.proxy.access(),
+                // Agents get these with their orders for a volume.
+                backup: Default::default(),
                 ..settings.clone()
             };
             services.insert(name.clone(), DesiredService::new(settings, BTreeMap::new()));

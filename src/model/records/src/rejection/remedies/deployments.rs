@@ -5,9 +5,10 @@ use swell_values::{ids::DeploymentId, subject::Subject};
 use super::{deploy, past_quarantine, remedies};
 use crate::{
     accessory::AccessoryRejection,
+    data::DataRejection,
     placement::{MovedData, PlacementRejection, StillRuns},
     protection::ProtectionRejection,
-    remedy::{Listing, Look, Manage, Remedy, Repeat, Step, Wait},
+    remedy::{DataRemedy, Listing, Look, Manage, Remedy, Repeat, Step, Wait},
     restore::{Consent, MigrationChoice, MissingTarget, RestoreRejection},
     task::{TaskRejection, TaskState},
 };
@@ -100,7 +101,10 @@ pub(super) fn placement(rejection: &PlacementRejection) -> Vec<Remedy> {
         Outage { service, .. } => {
             remedies![Step::AddInstance(service.clone()), Repeat::AllowOutage]
         }
-        BoundOutage { .. } => remedies![Repeat::AllowOutage],
+        BoundOutage { volume, .. } => {
+            let moving = volume.clone().map(|volume| DataRemedy::Move { volume, to: None }.into());
+            moving.into_iter().chain(remedies![Repeat::AllowOutage]).collect()
+        }
         DataNotSelected { deployment, service, target, select } => remedies![
             Remedy::Label { target: target.clone(), labels: select.clone() },
             Remedy::MoveData {
@@ -136,6 +140,30 @@ pub(super) fn placement(rejection: &PlacementRejection) -> Vec<Remedy> {
         DataAtRisk(file) => {
             remedies![Repeat::AllowDataLoss(file.target.clone()), Step::DeclareData]
         }
+    }
+}
+
+pub(super) fn data(rejection: &DataRejection) -> Vec<Remedy> {
+    use DataRejection::*;
+    match rejection.clone() {
+        NoVolume(deployment) => remedies![Look::Data(deployment.pipeline)],
+        Unused(deployment) => remedies![Remedy::start(&deployment, Consent::default())],
+        NoSnapshot(volume) | Damaged { volume, .. } | NotCancelable(volume) => {
+            remedies![DataRemedy::Show(volume)]
+        }
+        Future => remedies![Repeat::WithValidValue],
+        Busy(volume) => remedies![Wait::Moment, DataRemedy::Show(volume)],
+        Transferring(volume) => {
+            remedies![Wait::Moment, DataRemedy::Show(volume.clone()), DataRemedy::Cancel(volume)]
+        }
+        Away(target) => remedies![Step::StartAgent(target)],
+        TooOld(target) => remedies![DataRemedy::UpgradeAgent(target)],
+        NeedsTarget { volume, .. } => remedies![DataRemedy::Restore { volume, to: None }],
+        SourceGone { volume, gone, to } => {
+            remedies![Step::StartAgent(gone), DataRemedy::Restore { volume, to: Some(to) }]
+        }
+        RevokedSecret(_) => remedies![DataRemedy::AllowRevokedSecrets],
+        NotWorker => remedies![Wait::Nothing],
     }
 }
 

@@ -36,6 +36,7 @@ impl Rejection {
             Self::Restore(rejection) => deployments::restore(rejection),
             Self::Task(rejection) => deployments::task(rejection),
             Self::Placement(rejection) => deployments::placement(rejection),
+            Self::Data(rejection) => deployments::data(rejection),
             Self::Accessory(rejection) => deployments::accessory(rejection),
             Self::Protection(rejection) => deployments::protection(rejection),
             Self::Identity(rejection) => access::identity(rejection),

@@ -114,6 +114,7 @@ pub fn decide(holder: &Holder, permission: Permission, facts: &Facts) -> Result<
         | P::Configure
         | P::Manage
         | P::ManageSecrets
+        | P::ManageData
         | P::ManageDomains
         | P::ManageImages => at_least(TeamRole::Owner),
         P::ManageMembers => at_least(TeamRole::Owner).and(person),

@@ -3,6 +3,7 @@
 use swell_records::{
     domain::{CertificateChoice, Domain, DomainAction, NewDomain, Site},
     fleet::{Environment, EnvironmentAction},
+    data::{DataAction, Volume},
     placement::PlacementAction,
     protection::ProtectionAction,
     rejection::{Rejection, RuleError},
@@ -107,6 +108,7 @@ impl<T: ReadTables> Proposer<'_, T> {
             }
             RolloutAction::Start { .. }
             | RolloutAction::StartAccessories { .. }
+            | RolloutAction::TakeSnapshots { .. }
             | RolloutAction::Reject { .. }
             | RolloutAction::AssignTargets { .. }
             | RolloutAction::RecordElapsed { .. }
@@ -226,6 +228,30 @@ impl<T: ReadTables> Proposer<'_, T> {
                 self.administers()
             }
         }
+    }
+
+    pub(super) fn data(&self, action: &DataAction) -> Checked {
+        let permission = match action {
+            DataAction::TakeSnapshot { .. } => Permission::RunCommand,
+            DataAction::Restore(_)
+            | DataAction::Move { .. }
+            | DataAction::Cancel { .. }
+            | DataAction::Import { .. }
+            | DataAction::Export { .. }
+            | DataAction::Remove { .. } => Permission::ManageData,
+            DataAction::Report { .. } | DataAction::ExtendWal { .. } | DataAction::FailWal { .. } => {
+                return self.reports();
+            }
+            DataAction::Advance { .. }
+            | DataAction::RecordCopy { .. }
+            | DataAction::RecordDamage { .. }
+            | DataAction::Adopt(_) => return self.administers(),
+        };
+        let id = action.deployment();
+        self.may_in(permission, &id.environment, &id.pipeline)?;
+        // Whoever has the name now did not write the data of a removed pipeline.
+        let volume = action.volume().map_or(Ok(None), |key| Volume::load(self.tables, key))?;
+        if volume.is_some_and(|volume| volume.is_orphaned) { self.administers() } else { Ok(()) }
     }
 
     pub(super) fn domain(&self, action: &DomainAction) -> Checked {

@@ -24,6 +24,7 @@ const TASKS_SKIPPED: u64 = 1_000_000;
 const FORGOTTEN_AT_ONCE_MAX: usize = 5000;
 
 pub(super) fn begin<T: Tables>(context: &mut Context<'_, T>) -> Result<(), RuleError> {
+    crate::workload::data::apply::after_cluster_restore(context)?;
     for deployment in context.tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         if deployment.is_in_use() || deployment.next.is_some() {
             set_aside(context, deployment)?;

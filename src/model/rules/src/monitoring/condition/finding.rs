@@ -1,6 +1,7 @@
 //! A condition as the rules find it: with a typed cause, and without words.
 
 use swell_records::{
+    data::{Failure, VolumeName},
     certificate::HostName,
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
@@ -12,6 +13,7 @@ use swell_records::{
     server::ServerInfo,
 };
 use swell_values::{
+    ids::TargetName,
     ids::{DeploymentId, PipelineName, RepositoryName, ServerName, ServiceName},
     subject::Subject,
     units::{Millis, Timestamp},
@@ -68,6 +70,17 @@ pub enum Cause {
         deployment: DeploymentId,
         copy: OldCopy,
     },
+    Data {
+        volume: VolumeName,
+        target: TargetName,
+        problem: DataProblem,
+    },
+    /// A service has data on more than `most` targets.
+    TooManyVolumes {
+        deployment: DeploymentId,
+        service: ServiceName,
+        most: u64,
+    },
     IsolationReduced(TargetSample),
     Server {
         id: u64,
@@ -116,6 +129,17 @@ pub enum Cause {
         holder: String,
         at: Timestamp,
     },
+}
+
+/// What is wrong with the snapshots of a volume.
+#[derive(Debug, Clone)]
+pub enum DataProblem {
+    Damaged { snapshot: u64, why: String },
+    Failed(Failure),
+    Overdue { newest: Option<Timestamp> },
+    WalBroken(Failure),
+    NotCopied { safe_until: Option<Timestamp> },
+    NoDestination,
 }
 
 /// A condition that holds now. The fields are those of [`Condition`].

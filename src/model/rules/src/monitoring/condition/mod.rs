@@ -5,7 +5,7 @@
 //! observe, and records each condition that lasts. Recording appends the events that notify.
 //!
 //! - `finding`: a condition with its typed cause, which `swell_views::condition` puts into words
-//! - `of_deployments`, `of_cluster`: the rules that find conditions
+//! - `of_deployments`, `of_data`, `of_cluster`: the rules that find conditions
 //! - `notices`: failed builds and rollouts, which are listed but not recorded
 //! - `tracker`: decides when a condition is recorded, and when it has ended
 //! - `apply`: records conditions, and appends their events
@@ -14,6 +14,7 @@ pub(crate) mod apply;
 mod finding;
 pub mod notices;
 mod of_cluster;
+mod of_data;
 mod of_deployments;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -21,7 +22,7 @@ mod tests;
 mod tracker;
 
 pub use self::{
-    finding::{Cause, Describe, Finding},
+    finding::{Cause, DataProblem, Describe, Finding},
     of_cluster::{LeaderObservations, find_in_state, find_observed},
     tracker::ConditionTracker,
 };

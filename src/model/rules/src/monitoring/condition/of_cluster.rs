@@ -60,6 +60,7 @@ pub fn find_in_state<T: ReadTables>(
     found.extend(of_backups(&BackupStatus::load(tables)?, &servers, now));
     found.extend(Destination::load(tables)?.and_then(of_destination));
     found.extend(of_tokens(tables, now)?);
+    found.extend(super::of_data::find(tables, now)?);
     tables.for_each(Scan::all(), |one| found.extend(of_deployments::old_copies(&one, now)))?;
     tables.for_each(Scan::all(), |one: HostCertificate| found.extend(of_certificate(one, now)))?;
     tables.for_each(Scan::all(), |failure: ActorFailure| found.extend(of_actor(failure)))?;

@@ -1,6 +1,8 @@
 //! The command that carries out a remedy. With it, tests can follow advice to its end.
 
 use swell_records::{
+    data::{DataAction, Moment, RestoreRequest},
+    remedy::DataRemedy,
     accessory::ApplyAccessory,
     command::Action,
     domain::DomainAction,
@@ -85,6 +87,24 @@ fn as_given(remedy: Remedy) -> Option<Action> {
         Remedy::MoveData { deployment, service, from, to, data } => {
             let request = DataMove { deployment, service, from, to: to?, data, why: None };
             PlacementAction::Move(request).into()
+        }
+        Remedy::Data(DataRemedy::Snapshot(volume)) => {
+            DataAction::TakeSnapshot { volume: volume.key }.into()
+        }
+        Remedy::Data(DataRemedy::Restore { volume, to }) => DataAction::Restore(RestoreRequest {
+            volume: volume.key,
+            moment: Moment::Newest,
+            to: Some(to?),
+            allows_revoked_secrets: false,
+            why: None,
+        })
+        .into(),
+        Remedy::Data(DataRemedy::Move { volume, to }) => {
+            DataAction::Move { volume: volume.key, to: to?, why: None }.into()
+        }
+        Remedy::Data(DataRemedy::Cancel(volume)) => DataAction::Cancel { volume: volume.key }.into(),
+        Remedy::Data(DataRemedy::RemoveSnapshot { volume, snapshot }) => {
+            DataAction::Remove { volume: volume.key, snapshot: Some(snapshot), why: None }.into()
         }
         Remedy::Abort(rollout) => RolloutAction::Abort { rollout, why: None }.into(),
         Remedy::Resume(rollout) => RolloutAction::Resume { rollout }.into(),

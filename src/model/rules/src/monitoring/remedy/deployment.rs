@@ -2,6 +2,9 @@
 //! the one source of the hints of the status, of `swell why` and of conditions.
 
 use swell_records::{
+    data::{Volume, VolumeKey},
+    fleet::connected_of,
+    remedy::DataRemedy,
     domain::Maintenance,
     fleet::{connected, lost_of, members},
     health::HealthState,
@@ -45,6 +48,11 @@ pub fn for_health<T: ReadTables>(
     deployment: &Deployment,
     health: &DeploymentHealth,
 ) -> Result<Vec<Remedy>, TablesError> {
+    if let Some(hold) = &deployment.transfer
+        && (hold.is_switching || deployment.running_rollout().is_none())
+    {
+        return for_transfer(tables, &hold.volume);
+    }
     // Most commands are refused or queued while a rollout is open, so one that cannot go on comes
     // first. The rollout that is next in line matters only if nothing is ahead of it.
     let open = deployment.rollback.or(deployment.rollout).or(deployment.next);
@@ -92,6 +100,16 @@ pub fn for_wait<T: ReadTables>(
             let id = DeploymentId::new(accessory, &rollout.environment);
             for_deployment(tables, &Deployment::load(tables, &id)?)
         }
+        WaitReason::Blocked(BlockReason::Transfer(volume)) => for_transfer(tables, volume),
+        WaitReason::Blocked(BlockReason::Snapshot { volume, has_failed: true }) => {
+            let Some(volume) = Volume::load(tables, volume)? else { return Ok(Vec::new()) };
+            let again = if connected_of(tables, &[volume.home.index].into())?.is_empty() {
+                Step::StartAgent(volume.home.name.clone()).into()
+            } else {
+                DataRemedy::Snapshot(volume.name(tables)?).into()
+            };
+            Ok(vec![again, Remedy::SkipBakes(rollout.id), Remedy::Abort(rollout.id)])
+        }
         WaitReason::Blocked(BlockReason::Promotion(promotion)) => {
             let id = DeploymentId::new(&rollout.pipeline, &promotion.from);
             let there = Deployment::load(tables, &id)?;
@@ -130,6 +148,17 @@ pub fn for_wait<T: ReadTables>(
             Ok(joined(for_causes(tables, &deployment, &health)?, own))
         }
     }
+}
+
+/// A transfer ends by itself, unless a target falls silent while it replaces the data.
+fn for_transfer<T: ReadTables>(tables: &T, key: &VolumeKey) -> Result<Vec<Remedy>, TablesError> {
+    let Some(volume) = Volume::load(tables, key)? else { return Ok(Vec::new()) };
+    let Some(transfer) = volume.open_transfer() else { return Ok(Vec::new()) };
+    if lost_of(tables, &[transfer.to.index].into())?.is_empty() {
+        return Ok(Vec::new());
+    }
+    let cancel = DataRemedy::Cancel(volume.name(tables)?);
+    Ok(vec![Step::StartAgent(transfer.to.name.clone()).into(), cancel.into()])
 }
 
 fn for_open_rollout<T: ReadTables>(tables: &T, id: RolloutId) -> Result<Vec<Remedy>, TablesError> {

@@ -19,7 +19,7 @@ use swell_records::{
 };
 use swell_values::ids::{EnvironmentName, ReleaseId, ServiceName, TargetName};
 
-use super::targets::{add_target, away, destinations, first_of, move_data, put_data};
+use super::targets::{add_target, away, destinations, first_of, move_data, put_data, transfer_to};
 use crate::{
     monitoring::{failing_requests::Advice, health::DeploymentHealth},
     rollout::way_back::{is_accepted, way_back},
@@ -119,7 +119,16 @@ pub(super) fn for_shortfall<T: ReadTables>(
             remedies.push(Remedy::Label { target: target.clone(), labels });
             remedies
         }
-        Shortfall::DataAway { target, absence: Absence::Lost } => away(target.clone(), true),
+        Shortfall::DataAway { target, absence: Absence::Lost } => {
+            let mut remedies = away(target.clone(), true);
+            if let Some(to) = first_of(tables, &destinations(tables, deployment, service)?)?
+                && let Some(restore) =
+                    transfer_to(tables, deployment, service, Some(target), Some(&to.info.name))?
+            {
+                remedies.insert(1, restore);
+            }
+            remedies
+        }
         Shortfall::DataRemoved => move_data(tables, deployment, service, None)?,
     })
 }
@@ -192,7 +201,7 @@ fn for_broken_target<T: ReadTables>(
     let failure = seen.and_then(|seen| seen.report.failure);
 
     if let Some(service) = failure.as_ref().and_then(|failure| failure.missing_data.as_ref()) {
-        return Ok(put_data(deployment, service, None, name));
+        return put_data(tables, deployment, service, None, name);
     }
     if deployment.running_rollout().is_some() || deployment.quarantine_of_stable().is_some() {
         return Ok(Vec::new());

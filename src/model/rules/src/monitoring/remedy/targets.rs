@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 use swell_records::{
+    data::Volume,
+    fleet::existing_of,
+    remedy::DataRemedy,
     fleet::{Target, TargetByName, connected_of, cordoned_of, lost_of, members, selected},
     placement::{BoundData, MovedData},
     remedy::{Remedy, Step},
@@ -34,14 +37,16 @@ pub(super) fn away(target: TargetName, is_lost: bool) -> Vec<Remedy> {
     remedies
 }
 
-/// The remedies for a service that lacks its data on `target`: a person puts the data there, or
-/// else gives it up.
-pub(super) fn put_data(
+/// The remedies for a service that lacks its data on `target`: a snapshot brings it there, or a
+/// person says that it is there after all, or else gives it up.
+pub(super) fn put_data<T: ReadTables>(
+    tables: &T,
     deployment: &Deployment,
     service: &ServiceName,
     from: Option<TargetName>,
     target: TargetName,
-) -> Vec<Remedy> {
+) -> Result<Vec<Remedy>, TablesError> {
+    let transfer = transfer_to(tables, deployment, service, from.as_ref(), Some(&target))?;
     // Naming the source is needless, and longer to type, if there is only one.
     let homes = deployment.placement.data.get(service).map_or(0, |data| data.targets().len());
     let from = if homes > 1 { from } else { None };
@@ -52,7 +57,38 @@ pub(super) fn put_data(
         to: Some(target.clone()),
         data,
     };
-    vec![moving(MovedData::Copied), moving(MovedData::Empty)]
+    Ok(transfer.into_iter().chain([moving(MovedData::Copied), moving(MovedData::Empty)]).collect())
+}
+
+/// The move or restore that brings the data of `service` to the target `to`, if one can. Without
+/// `from`, that is the data which `to` should have already, or else that of a removed target.
+pub(super) fn transfer_to<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+    from: Option<&TargetName>,
+    to: Option<&TargetName>,
+) -> Result<Option<Remedy>, TablesError> {
+    let Some(data) = deployment.placement.data.get(service) else { return Ok(None) };
+    for volume in Volume::of(tables, &deployment.id())? {
+        let home = [volume.home.index].into();
+        let is_meant = match from {
+            Some(from) => volume.home.name == *from,
+            None => Some(&volume.home.name) == to || existing_of(tables, &home)?.is_empty(),
+        };
+        let is_bound = data.owners().contains(volume.home.index);
+        if !is_meant || !is_bound || volume.directories.is_disjoint(&data.directories) {
+            continue;
+        }
+        let name = volume.name(tables)?;
+        let to = to.cloned();
+        if from.is_some() && !connected_of(tables, &home)?.is_empty() {
+            return Ok(Some(DataRemedy::Move { volume: name, to }.into()));
+        }
+        let has_snapshot = volume.own().next().is_some();
+        return Ok(has_snapshot.then(|| DataRemedy::Restore { volume: name, to }.into()));
+    }
+    Ok(None)
 }
 
 /// Like [`put_data`], for data that needs a new home. `from` is None if its target was removed.
@@ -63,7 +99,7 @@ pub(super) fn move_data<T: ReadTables>(
     from: Option<TargetName>,
 ) -> Result<Vec<Remedy>, TablesError> {
     if let Some(to) = first_of(tables, &destinations(tables, deployment, service)?)? {
-        return Ok(put_data(deployment, service, from, to.info.name));
+        return put_data(tables, deployment, service, from, to.info.name);
     }
 
     // A service that runs on every target would start new data on an added one, which could then

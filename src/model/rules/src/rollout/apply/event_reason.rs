@@ -193,6 +193,8 @@ impl EventReason for BlockReason {
             }
             BlockReason::Promotion(_) => event.data(DataKey::Reason, "promotion"),
             BlockReason::Approval { .. } => event.data(DataKey::Reason, "approval"),
+            BlockReason::Transfer(_) => event.data(DataKey::Reason, "data-transfer"),
+            BlockReason::Snapshot { .. } => event.data(DataKey::Reason, "snapshot"),
             BlockReason::Accessory { .. } => event.data(DataKey::Reason, "accessory"),
             BlockReason::Restart => event.data(DataKey::Reason, "restart"),
             BlockReason::Recheck { rollout, .. } => {

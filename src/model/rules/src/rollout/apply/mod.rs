@@ -94,6 +94,13 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::StartAccessories { rollout } => {
             accessories::start_missing(context, *rollout)
         }
+        RolloutAction::TakeSnapshots { rollout } => {
+            let deploy = context.rollout_head(*rollout)?;
+            if deploy.state == RolloutState::Blocked && deploy.purpose == Purpose::Deploy {
+                crate::workload::data::guard::request(context, &deploy)?;
+            }
+            steps::save_head(context, deploy)
+        }
         RolloutAction::Start { rollout, plan, basis, secret, recent } => {
             start::start(context, *rollout, plan, basis, *secret, *recent)
         }

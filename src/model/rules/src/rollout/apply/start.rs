@@ -205,6 +205,8 @@ fn check_unblocked(rollout: &Rollout, reason: Option<BlockReason>) -> Result<(),
             BlockReason::Restart
             | BlockReason::Recheck { .. }
             | BlockReason::Accessory { .. }
+            | BlockReason::Transfer(_)
+            | BlockReason::Snapshot { .. }
             | BlockReason::Window { .. }
             | BlockReason::Promotion(_)
             | BlockReason::Approval { .. },

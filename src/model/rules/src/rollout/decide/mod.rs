@@ -147,6 +147,7 @@ fn before_start<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Next
         // [`start_or_reject`].
         Ok(Readiness::Ready) => Next::wait(WaitReason::Blocked(BlockReason::Planning)),
         Ok(Readiness::Waiting(reason)) => Next::wait(WaitReason::Blocked(reason)),
+        Ok(Readiness::Unguarded) => Next::act(RolloutAction::TakeSnapshots { rollout: id }),
         Ok(Readiness::Missing(_)) => Next::act(RolloutAction::StartAccessories { rollout: id }),
         Err(RuleError::Rejected(rejection)) => {
             Next::act(RolloutAction::Reject { rollout: id, rejection: Box::new(rejection) })

@@ -14,7 +14,7 @@ use swell_records::{
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     team::Owned,
 };
-use swell_values::{
+use swell_values::{ids::DeploymentId, 
     ids::{PipelineName, ReleaseId},
     subject::Subject,
 };
@@ -144,6 +144,9 @@ fn give_up<T: Tables>(
     let renamed = successor.as_ref().map(|successor| &successor.name);
     ownership::follow_pipeline(context, name, renamed)?;
     crate::network::domain::lifecycle::follow_pipeline(context, name, renamed)?;
+    crate::workload::data::relocate(context.tables, |id| {
+        (id.pipeline == *name).then(|| renamed.map(|to| DeploymentId::new(to, &id.environment)))
+    })?;
     task::lifecycle::relocate(context, |at, of| {
         (of == name).then(|| renamed.map(|to| (at.clone(), to.clone())))
     })?;

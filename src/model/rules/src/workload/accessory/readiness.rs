@@ -1,4 +1,5 @@
-//! Decides what a deploy needs from its accessories before it may start. A rollback needs nothing.
+//! Decides what a deploy needs from its accessories and its data before it may start. A rollback
+//! needs nothing.
 
 use swell_records::{
     accessory::AccessoryRejection,
@@ -14,6 +15,7 @@ use swell_values::{
     ids::{DeploymentId, ServiceName},
 };
 
+use crate::workload::data::guard::{self, Need};
 use super::{deployment_of, refusals};
 use crate::{monitoring::health::DeploymentHealth, workload::task::lifecycle::needs_migration};
 
@@ -23,6 +25,8 @@ pub(crate) enum Readiness {
     Ready,
     /// These accessories have to be started.
     Missing(Vec<ServiceName>),
+    /// The snapshots that come before the deploy have to be asked for.
+    Unguarded,
     Waiting(BlockReason),
 }
 
@@ -59,7 +63,11 @@ pub(crate) fn of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Rea
     }
     Ok(match awaited {
         Some(reason) if is_enforced(Check::AccessoriesFirst) => Readiness::Waiting(reason),
-        _ => Readiness::Ready,
+        _ => match guard::need(tables, rollout, &release)? {
+            Need::Nothing => Readiness::Ready,
+            Need::Request => Readiness::Unguarded,
+            Need::Wait(reason) => Readiness::Waiting(reason),
+        },
     })
 }
 

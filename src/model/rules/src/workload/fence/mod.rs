@@ -154,8 +154,27 @@ fn raise(deployment: &mut Deployment, targets: &RoaringBitmap, number: u64) {
     }
 }
 
+/// Fences `targets`, and keeps them fenced after they have answered, until [`release`].
+pub(crate) fn hold(fence: &mut Fence, targets: &RoaringBitmap, number: u64) {
+    if !targets.is_empty() {
+        fence.targets |= targets;
+        fence.held |= targets;
+        fence.number = number;
+    }
+}
+
+/// Ends a [`hold`]. The targets that have not answered yet stay fenced until they do.
+pub(crate) fn release(fence: &mut Fence) {
+    for target in fence.answered.clone() {
+        lift(fence, target);
+    }
+    fence.held.clear();
+}
+
 fn lift(fence: &mut Fence, target: u32) {
     fence.targets.remove(target);
+    fence.held.remove(target);
+    fence.answered.remove(target);
     if fence.is_empty() {
         *fence = Fence::default();
     }
@@ -270,7 +289,11 @@ impl Answers {
             let fence = deployment.fence.clone();
             for (target, agent, step) in answers {
                 if step == fence.step() && fence.targets.contains(target) {
-                    lift(&mut deployment.fence, target);
+                    if fence.held.contains(target) {
+                        deployment.fence.answered.insert(target);
+                    } else {
+                        lift(&mut deployment.fence, target);
+                    }
                     note_stop(&mut deployment.old_copies, target, &agent, now);
                 }
             }

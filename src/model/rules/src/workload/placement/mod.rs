@@ -13,7 +13,7 @@ mod assigned;
 mod bind;
 mod decide;
 pub(crate) mod departures;
-mod moves;
+pub(crate) mod moves;
 pub(crate) mod outage;
 mod pool;
 mod preview;

@@ -1,7 +1,9 @@
-//! Applies a person's move of an instance with data. No other rule takes a binding from a target.
+//! Binds an instance with data to another target, on a person's word or at the end of a transfer
+//! that a person began. No other rule takes a binding from a target.
 
 use roaring::RoaringBitmap;
 use swell_records::{
+    data::Volume,
     event::{DataKey, EventKind},
     fleet::{
         Target, connected_of, existing_of, lost_of,
@@ -24,20 +26,79 @@ pub(super) fn apply<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let id = &request.deployment;
     context.environment(&id.environment)?;
-    let mut deployment = context.deployment(&id.environment, &id.pipeline)?;
+    let deployment = context.deployment(&id.environment, &id.pipeline)?;
     let Some(data) = deployment.placement.data.get(&request.service).cloned() else {
         let service = request.service.clone();
         return Err(PlacementRejection::NotBound { deployment: id.clone(), service }.into());
     };
     let to = context.target(&request.to)?;
     let from = source(context, &deployment, request, &data, to.index)?;
-    let former: Option<Target> = context.tables.get(&key(from))?;
+    rebind(context, deployment, request, from, Proof::None)
+}
 
-    // A lost or removed target cannot be asked to stop. Even a last report of "stopped" proves
-    // nothing once a target is disconnected, because it may have started the instance again since.
-    let is_gone = former.is_none() || !lost_of(context.tables, &[from].into())?.is_empty();
-    let leaves_old_copy = is_gone && from != to.index;
-    let needs_fence = from != to.index && connected_of(context.tables, &[from].into())?.is_empty();
+/// What a transfer has established, which a person's word alone does not.
+#[derive(Clone, Copy)]
+enum Proof<'v> {
+    None,
+    /// The new target has installed the directories of `volume`. If the old one `has_stopped`, it is
+    /// held behind the fence, and cannot have started again.
+    Installed { volume: &'v Volume, has_stopped: bool },
+}
+
+/// Binds the services of `volume` to the target that has installed its data.
+pub(crate) fn after_transfer<T: Tables>(
+    context: &mut Context<'_, T>,
+    volume: &Volume,
+    to: &Target,
+    has_stopped: bool,
+) -> Result<(), RuleError> {
+    let request = DataMove {
+        deployment: volume.deployment.clone(),
+        service: volume.service.clone(),
+        from: None,
+        to: to.info.name.clone(),
+        data: MovedData::Copied,
+        why: None,
+    };
+    let deployment = Deployment::load(context.tables, &volume.deployment)?;
+    let proof = Proof::Installed { volume, has_stopped };
+    rebind(context, deployment, &request, volume.home.index, proof).map(drop)
+}
+
+/// Rejects a transfer whose target could not run one of the services that share the data.
+pub(crate) fn check_transfer<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    service: &ServiceName,
+    from: u32,
+    to: &Target,
+) -> Result<(), RuleError> {
+    let data = deployment.placement.data.get(service).cloned().unwrap_or_default();
+    let services = sharing(deployment, &data, from);
+    services.iter().try_for_each(|service| check_destination(tables, deployment, service, from, to))
+}
+
+fn rebind<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut deployment: Deployment,
+    request: &DataMove,
+    from: u32,
+    proof: Proof<'_>,
+) -> Result<Subject, RuleError> {
+    let id = &request.deployment;
+    let data = deployment.placement.data.get(&request.service).cloned().unwrap_or_default();
+    let to = context.target(&request.to)?;
+    let former: Option<Target> = context.tables.get(&key(from))?;
+    let (leaves_old_copy, needs_fence) = match proof {
+        _ if from == to.index => (false, false),
+        Proof::Installed { has_stopped, .. } => (!has_stopped, !has_stopped),
+        // A lost or removed target cannot be asked to stop. Even a last report of "stopped" proves
+        // nothing once a target is disconnected, because it may have started the instance since.
+        Proof::None => (
+            former.is_none() || !lost_of(context.tables, &[from].into())?.is_empty(),
+            connected_of(context.tables, &[from].into())?.is_empty(),
+        ),
+    };
 
     let subject = Subject::Environment(id.environment.clone());
     let mut old_homes = RoaringBitmap::from([from]);
@@ -46,14 +107,19 @@ pub(super) fn apply<T: Tables>(
             Some(former) if leaves_old_copy => {
                 fence::note_old_copy(context, &mut deployment, &service, former)?;
             }
-            Some(former) => check_stopped(context.tables, &deployment, &service, former, to.index)?,
-            None => {}
+            Some(former) if matches!(proof, Proof::None) => {
+                check_stopped(context.tables, &deployment, &service, former, to.index)?;
+            }
+            _ => {}
         }
         check_destination(context.tables, &deployment, &service, from, &to)?;
         date_old_copy(context.tables, &mut deployment, &service, from, to.index, context.at)?;
 
         let data = deployment.placement.data.entry(service.clone()).or_default();
-        let binding = new_binding(data, from, request.data, context.index);
+        let mut binding = new_binding(data, from, request.data, context.index);
+        if let Proof::Installed { volume, .. } = proof {
+            binding.existing = &data.directories & &volume.directories;
+        }
         data.rebind(from, to.index, binding);
         old_homes.extend(data.vacate_returned(from));
         if let Some(detachment) = &mut deployment.detached {

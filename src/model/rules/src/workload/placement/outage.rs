@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
 use swell_records::{
+    data::Volume,
     fleet::{
         Environment, Target,
         chunk::{chunk_of, chunks_of},
@@ -138,19 +139,22 @@ impl OutageCheck {
         Ok(false)
     }
 
-    fn rejection(
+    fn rejection<T: ReadTables>(
         &self,
+        tables: &T,
         of: &Deployment,
         service: ServiceName,
         has_data: bool,
-    ) -> PlacementRejection {
+    ) -> Result<PlacementRejection, TablesError> {
         let deployment = of.id();
         let target = self.target.info.name.clone();
-        if has_data {
-            PlacementRejection::BoundOutage { deployment, service, target }
-        } else {
-            PlacementRejection::Outage { deployment, service, target }
+        if !has_data {
+            return Ok(PlacementRejection::Outage { deployment, service, target });
         }
+        let mut volumes = Volume::of(tables, &deployment)?.into_iter();
+        let here = volumes.find(|it| it.is_in_use && it.home.index == self.target.index);
+        let volume = here.map(|volume| volume.name(tables)).transpose()?;
+        Ok(PlacementRejection::BoundOutage { deployment, service, target, volume })
     }
 }
 

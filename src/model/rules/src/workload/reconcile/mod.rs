@@ -21,6 +21,7 @@ use swell_records::{
 };
 use swell_values::units::Millis;
 
+use crate::workload::data;
 pub use self::clocks::{Clocks, Now};
 use crate::{
     rollout::healing,
@@ -35,6 +36,9 @@ const SURVEY_EVERY: Millis = Millis::from_secs(5);
 
 /// The interval at which the targets of a step are checked.
 const STEP_EVERY: Millis = Millis::from_secs(1);
+
+/// The same, while a transfer keeps a service down.
+const SWITCH_STEP_EVERY: Millis = Millis(200);
 
 /// After a change of leader, agents need this long to connect again. Until then their absence is no
 /// reason to move or heal anything.
@@ -69,6 +73,7 @@ pub fn next<T: ReadTables>(tables: &T, clocks: &mut Clocks, now: Now) -> Result<
 /// Whether a change of `deployment` is worth a [`Clocks::wake`]. Others can wait for the survey.
 pub fn has_steps(deployment: &Deployment) -> bool {
     deployment.rotation.is_some()
+        || deployment.transfer.is_some()
         || deployment.open_restart().is_some()
         || deployment.is_catching_up()
         || deployment.warm_until().is_some()
@@ -120,6 +125,7 @@ impl<T: ReadTables> Pass<'_, T> {
         }
         self.actions.extend(step.map(Action::from));
         self.stop_warm_release(deployment);
+        self.advance_data(deployment)?;
         Ok(())
     }
 
@@ -143,6 +149,17 @@ impl<T: ReadTables> Pass<'_, T> {
             return Ok(Some(step));
         }
         steps::catch_up(self.tables, deployment, catching_up_for)
+    }
+
+    /// A transfer waits for instances to stop and to start, which changes no deployment.
+    fn advance_data(&mut self, deployment: &Deployment) -> Result<(), TablesError> {
+        if let Some(transfer) = &deployment.transfer {
+            let every = if transfer.is_switching { SWITCH_STEP_EVERY } else { STEP_EVERY };
+            self.clocks.wake_after(deployment.id(), self.now, every);
+        }
+        let due = data::advance::due(self.tables, deployment, self.now.wall)?;
+        self.actions.extend(due.map(Action::from));
+        Ok(())
     }
 
     fn stop_warm_release(&mut self, deployment: &Deployment) {

@@ -271,7 +271,7 @@ pub fn for_task<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Vec<Granted>
 }
 
 /// Grants the versions of those secrets of `release` that `services` name.
-fn named_in<'s, T: ReadTables>(
+pub(crate) fn named_in<'s, T: ReadTables>(
     tables: &T,
     release: &Release,
     record: &ReleaseSecrets,

@@ -536,6 +536,8 @@ fn close<T: Tables>(
                 release: run.release.clone(),
                 build,
                 command,
+                ended_at: Some(context.at),
+                is_undone: false,
             },
         );
         history.migrations.truncate(MIGRATIONS_KEPT_MAX);

@@ -187,7 +187,9 @@ pub(super) fn targets_of_task<T: ReadTables>(
 fn choose_target<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<u32>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(&run.release))? else { return Ok(None) };
     let placed = targets_of_task(tables, &release, &run.environment, &run.settings)?;
-    let mut eligible = connected_of(tables, &placed)?;
+    let id = DeploymentId::new(&run.release.pipeline, &run.environment);
+    let halted = Deployment::load(tables, &id)?.fence.held;
+    let mut eligible = connected_of(tables, &placed)? - halted;
     if !matches!(run.trigger, Trigger::Manual { target: Some(_), .. })
         && let Some(oldest) = oldest_data(tables, &release, run)?
     {

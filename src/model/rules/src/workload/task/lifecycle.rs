@@ -58,6 +58,7 @@ pub(crate) fn needs_migration<T: ReadTables>(
     let done = TaskHistory::load(tables, &release.id.pipeline, environment)?.migrations;
     Ok(!done
         .iter()
+        .filter(|done| !done.is_undone)
         .any(|done| (done.build, done.command) == (release.build, command_digest(&task))))
 }
 
@@ -84,6 +85,8 @@ pub(crate) fn skip_migration<T: Tables>(
         release: release.id.clone(),
         build: release.build,
         command: command_digest(&task),
+        ended_at: None,
+        is_undone: false,
     };
     let mut history = TaskHistory::load(context.tables, &release.id.pipeline, environment)?;
     history.skipped_migrations.push(done.run);
