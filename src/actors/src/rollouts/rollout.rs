@@ -167,7 +167,10 @@ impl RolloutReconciler {
             });
         }
 
-        if let Some(WaitReason::Blocked(BlockReason::Accessory { .. } | BlockReason::Snapshot { .. })) = decision.waits_for {
+        if let Some(WaitReason::Blocked(
+            BlockReason::Accessory { .. } | BlockReason::Snapshot { .. },
+        )) = decision.waits_for
+        {
             return Ok(Step::Wait(Requeue::After(PLAN_AGAIN_AFTER)));
         }
         if matches!(decision.waits_for, Some(WaitReason::Blocked(BlockReason::Promotion(_)))) {

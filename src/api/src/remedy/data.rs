@@ -36,10 +36,8 @@ pub(super) fn words(remedy: &DataRemedy) -> Words {
             say(format!("free space beside the data on {target}, or enlarge that disk"))
         }
         DataRemedy::UpgradeAgent(target) => say(format!("upgrade the agent on {target}")),
-        DataRemedy::AllowRevokedSecrets => {
-            add("restore it anyway", "--allow-revoked-secrets")
-                .and(", and then set the current password in the database")
-        }
+        DataRemedy::AllowRevokedSecrets => add("restore it anyway", "--allow-revoked-secrets")
+            .and(", and then set the current password in the database"),
     }
 }
 

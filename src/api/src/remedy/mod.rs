@@ -7,7 +7,10 @@ mod steps;
 mod words;
 
 use serde::{Deserialize, Serialize};
-use swell_records::{rejection::Rejection, remedy::Remedy};
+use swell_records::{
+    rejection::Rejection,
+    remedy::{DataRemedy, Remedy},
+};
 use utoipa::ToSchema;
 
 use crate::open::Open;
@@ -95,8 +98,16 @@ pub fn hint_for(rejection: &Rejection) -> String {
 
 fn kind_of(remedy: &Remedy) -> RemedyKind {
     match remedy {
-        Remedy::Repeat(_) => RemedyKind::Repeat,
-        Remedy::Look(_) => RemedyKind::Look,
+        Remedy::Repeat(_) | Remedy::Data(DataRemedy::AllowRevokedSecrets) => RemedyKind::Repeat,
+        Remedy::Data(
+            DataRemedy::ChooseMethod(_)
+            | DataRemedy::Exempt(_)
+            | DataRemedy::FreeSpace(_)
+            | DataRemedy::UpgradeAgent(_),
+        ) => RemedyKind::Step,
+        Remedy::Look(_) | Remedy::Data(DataRemedy::Show(_) | DataRemedy::ShowDestination) => {
+            RemedyKind::Look
+        }
         Remedy::Wait(_) => RemedyKind::Wait,
         Remedy::Step(_) => RemedyKind::Step,
         _ => RemedyKind::Action,

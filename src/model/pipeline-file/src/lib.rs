@@ -37,8 +37,8 @@ mod tests;
 mod written_forms;
 
 pub use self::{
-    backup::Backup,
     analysis::{Analysis, AnalysisMode, Inconclusive, Judge, Resources, Sticky},
+    backup::Backup,
     build::{Build, Cache, Image, Network, Package, Test},
     deploy::{Deploy, Order, Rollback, Spread, Strategy, WAVES_MAX},
     destination::{DESTINATIONS_MAX, Destination, HOST_BYTES_MAX, is_host_name},

@@ -16,9 +16,9 @@ use swell_values::{
 
 use crate::{
     Health, Probe, ProxySettings, StaticFiles, Thousandths,
+    backup::Backup,
     build::{SECRETS_MAX, VariableName, read_env, read_secret_name},
     command::{read_args, read_command},
-    backup::Backup,
     data::{Data, read_disposable, read_search_path},
     quantities::exact_size_if_any,
     read::Value,
@@ -334,7 +334,8 @@ impl Service {
                 .filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?)))
                 .collect(),
             user: section.opt("user", read_user),
-            backup: section.or("backup", Backup::default(), |it| Backup::read(it, !data.is_empty())),
+            backup: section
+                .or("backup", Backup::default(), |it| Backup::read(it, !data.is_empty())),
             data,
             mounts,
             disposable: section.or("disposable", Vec::new(), read_disposable),

@@ -9,17 +9,17 @@ use swell_api::{
 use swell_records::{
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
-    fleet::observation::InstanceWarning,
     data::VolumeName,
+    fleet::observation::InstanceWarning,
     placement::OldCopy,
     remedy::Wait,
 };
+use swell_rules::monitoring::condition::DataProblem;
 use swell_rules::monitoring::{
     condition::{Cause, Finding},
     failing_requests::Advice,
     health::ServiceHealth,
 };
-use swell_rules::monitoring::condition::DataProblem;
 use swell_values::{
     ids::{DeploymentId, ServiceName, TargetName},
     subject::Subject,

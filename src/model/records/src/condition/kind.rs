@@ -111,7 +111,10 @@ impl ConditionKind {
     /// kinds are notices: of builds and rollouts, which have notifications of their own, and of a
     /// risk that an administrator may have chosen.
     pub const fn is_failure(self) -> bool {
-        !matches!(self, Self::NoDestination | Self::NeedsDecision | Self::RolledBack | Self::BuildFailed)
+        !matches!(
+            self,
+            Self::NoDestination | Self::NeedsDecision | Self::RolledBack | Self::BuildFailed
+        )
     }
 
     /// Whether the health of the condition's deployment reports the same problem.

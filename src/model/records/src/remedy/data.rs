@@ -13,11 +13,20 @@ pub enum DataRemedy {
     Show(VolumeName),
     Snapshot(VolumeName),
     /// Restores the newest moment. Without `to`, the person chooses the target.
-    Restore { volume: VolumeName, to: Option<TargetName> },
+    Restore {
+        volume: VolumeName,
+        to: Option<TargetName>,
+    },
     /// Copies the data to another target. Without `to`, the person chooses it.
-    Move { volume: VolumeName, to: Option<TargetName> },
+    Move {
+        volume: VolumeName,
+        to: Option<TargetName>,
+    },
     Cancel(VolumeName),
-    RemoveSnapshot { volume: VolumeName, snapshot: u64 },
+    RemoveSnapshot {
+        volume: VolumeName,
+        snapshot: u64,
+    },
     SetDestination,
     ShowDestination,
     /// Gives the service a longer pause or a dump, or exempts it.

@@ -16,7 +16,8 @@ use swell_values::{
 };
 
 use super::processes::ProcessEvidence;
-use crate::{data::VolumeKey, 
+use crate::{
+    data::VolumeKey,
     fleet::{Freeze, Target},
     gate::Gate,
     protection::Promotion,

@@ -157,7 +157,9 @@ pub(super) fn remove<T: Tables>(
     crate::network::domain::lifecycle::follow_environment(context, name, None)?;
     crate::authorization::ownership::follow_environment(context.tables, name, None)?;
     let subject = Subject::Environment(name.clone());
-    crate::workload::data::relocate(context.tables, |id| (id.environment == *name).then_some(None))?;
+    crate::workload::data::relocate(context.tables, |id| {
+        (id.environment == *name).then_some(None)
+    })?;
     task::lifecycle::relocate(context, |at, _| (at == name).then_some(None))?;
     context.event(subject.clone(), EventKind::EnvironmentRemoved);
     Ok(subject)

@@ -1,9 +1,9 @@
 //! The permissions that commands on deployments, and on their rollouts, tasks and domains, need.
 
 use swell_records::{
+    data::{DataAction, Volume},
     domain::{CertificateChoice, Domain, DomainAction, NewDomain, Site},
     fleet::{Environment, EnvironmentAction},
-    data::{DataAction, Volume},
     placement::PlacementAction,
     protection::ProtectionAction,
     rejection::{Rejection, RuleError},
@@ -239,7 +239,9 @@ impl<T: ReadTables> Proposer<'_, T> {
             | DataAction::Import { .. }
             | DataAction::Export { .. }
             | DataAction::Remove { .. } => Permission::ManageData,
-            DataAction::Report { .. } | DataAction::ExtendWal { .. } | DataAction::FailWal { .. } => {
+            DataAction::Report { .. }
+            | DataAction::ExtendWal { .. }
+            | DataAction::FailWal { .. } => {
                 return self.reports();
             }
             DataAction::Advance { .. }

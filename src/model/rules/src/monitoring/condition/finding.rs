@@ -1,10 +1,10 @@
 //! A condition as the rules find it: with a typed cause, and without words.
 
 use swell_records::{
-    data::{Failure, VolumeName},
     certificate::HostName,
     cluster::actor_failure::ActorFailure,
     condition::{Condition, ConditionKind},
+    data::{Failure, VolumeName},
     failing_requests::FailingRequests,
     fleet::observation::InstanceWarning,
     placement::OldCopy,

@@ -46,7 +46,8 @@ pub(super) fn find<T: ReadTables>(tables: &T, now: Timestamp) -> Result<Vec<Find
 
 fn damage(volume: &Volume) -> Option<DataProblem> {
     let mut snapshots = volume.snapshots.iter().rev();
-    snapshots.find_map(|it| Some(DataProblem::Damaged { snapshot: it.number, why: it.damage.clone()? }))
+    snapshots
+        .find_map(|it| Some(DataProblem::Damaged { snapshot: it.number, why: it.damage.clone()? }))
 }
 
 fn missed_snapshot<T: ReadTables>(
@@ -68,9 +69,12 @@ fn missing_copy(volume: &Volume, has_destination: bool, now: Timestamp) -> Optio
     }
     let safe_until = volume.safe_until();
     let is_late = |moment: Timestamp| {
-        safe_until.is_none_or(|safe| safe < moment) && now.since(moment.max(volume.since)) > COPIED_WITHIN
+        safe_until.is_none_or(|safe| safe < moment)
+            && now.since(moment.max(volume.since)) > COPIED_WITHIN
     };
-    let wal_lags = volume.own().any(|it| it.safe_until.is_some_and(|safe| it.until().since(safe) > COPIED_WITHIN));
+    let wal_lags = volume
+        .own()
+        .any(|it| it.safe_until.is_some_and(|safe| it.until().since(safe) > COPIED_WITHIN));
     let lags = volume.own().any(|snapshot| is_late(snapshot.at)) || wal_lags;
     lags.then_some(DataProblem::NotCopied { safe_until })
 }

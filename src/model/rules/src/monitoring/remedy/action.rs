@@ -1,16 +1,16 @@
 //! The command that carries out a remedy. With it, tests can follow advice to its end.
 
 use swell_records::{
-    data::{DataAction, Moment, RestoreRequest},
-    remedy::DataRemedy,
     accessory::ApplyAccessory,
     command::Action,
+    data::{DataAction, Moment, RestoreRequest},
     domain::DomainAction,
     flag::{FlagAction, FlagEdit},
     fleet::{EnvironmentAction, FleetAction},
     pipeline::{Pipeline, PipelineAction},
     placement::{DataMove, PlacementAction},
     protection::ProtectionAction,
+    remedy::DataRemedy,
     remedy::{Manage, Remedy, Repeat},
     restore::{Consent, RestoreAction},
     rollout::{DeployOptions, Deployment, Purpose, RolloutAction, default_goal},
@@ -102,7 +102,9 @@ fn as_given(remedy: Remedy) -> Option<Action> {
         Remedy::Data(DataRemedy::Move { volume, to }) => {
             DataAction::Move { volume: volume.key, to: to?, why: None }.into()
         }
-        Remedy::Data(DataRemedy::Cancel(volume)) => DataAction::Cancel { volume: volume.key }.into(),
+        Remedy::Data(DataRemedy::Cancel(volume)) => {
+            DataAction::Cancel { volume: volume.key }.into()
+        }
         Remedy::Data(DataRemedy::RemoveSnapshot { volume, snapshot }) => {
             DataAction::Remove { volume: volume.key, snapshot: Some(snapshot), why: None }.into()
         }
@@ -158,7 +160,11 @@ fn as_given(remedy: Remedy) -> Option<Action> {
             SecretAction::Revoke { id: name, version, why: None }.into()
         }
 
-        Remedy::Manage(_) | Remedy::Look(_) | Remedy::Wait(_) | Remedy::Step(_) => return None,
+        Remedy::Manage(_)
+        | Remedy::Data(_)
+        | Remedy::Look(_)
+        | Remedy::Wait(_)
+        | Remedy::Step(_) => return None,
         // `action` handles these, because they read state.
         Remedy::Deploy { .. }
         | Remedy::DeployFrom { .. }

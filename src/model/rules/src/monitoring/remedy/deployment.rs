@@ -3,12 +3,12 @@
 
 use swell_records::{
     data::{Volume, VolumeKey},
-    fleet::connected_of,
-    remedy::DataRemedy,
     domain::Maintenance,
+    fleet::connected_of,
     fleet::{connected, lost_of, members},
     health::HealthState,
     pipeline::Pipeline,
+    remedy::DataRemedy,
     remedy::{Remedy, Step},
     rollout::{BlockReason, Deployment, Evidence, PauseReason, Rollout, RolloutHead, WaitReason},
     tables::{ReadTables, TablesError, key},

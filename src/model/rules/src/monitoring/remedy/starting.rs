@@ -21,7 +21,7 @@ use swell_values::{
 
 use super::{
     running::for_shortfall,
-    targets::{away, first_of, is_lost, move_data, put_data},
+    targets::{away, first_of, is_confirmation, is_lost, move_data, put_data},
 };
 use crate::{
     artifact::release::default::default_release,
@@ -89,9 +89,9 @@ fn before_start<T: ReadTables>(
                 return Ok(away(target.clone(), true));
             }
             let from = bound.names.first().cloned();
-            let mut remedies = put_data(deployment, service, from, target.clone());
-            // The data is there, so there is nothing to give up.
-            remedies.truncate(1);
+            let mut remedies = put_data(tables, deployment, service, from, target.clone())?;
+            // The data is there, so there is nothing to bring or to give up.
+            remedies.retain(is_confirmation);
             return Ok(remedies);
         }
     }
@@ -105,7 +105,12 @@ fn before_start<T: ReadTables>(
             target,
             ..
         }))) => match target {
-            Some(target) => Ok(put_data(deployment, &service, None, target)),
+            // The target may have newer data than any snapshot.
+            Some(target) => {
+                let mut remedies = put_data(tables, deployment, &service, None, target)?;
+                remedies.sort_by_key(|remedy| !is_confirmation(remedy));
+                Ok(remedies)
+            }
             None => move_data(tables, deployment, &service, None),
         },
         Err(RuleError::Tables(error)) => Err(error),
@@ -300,7 +305,7 @@ fn after_try<T: ReadTables>(
             return Ok(Some(vec![again]));
         }
         return Ok(Some(match first_of(tables, &[failed.target].into())? {
-            Some(target) => put_data(deployment, service, None, target.info.name),
+            Some(target) => put_data(tables, deployment, service, None, target.info.name)?,
             None => move_data(tables, deployment, service, None)?,
         }));
     }

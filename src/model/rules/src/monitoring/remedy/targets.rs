@@ -6,9 +6,9 @@ use roaring::RoaringBitmap;
 use swell_records::{
     data::Volume,
     fleet::existing_of,
-    remedy::DataRemedy,
     fleet::{Target, TargetByName, connected_of, cordoned_of, lost_of, members, selected},
     placement::{BoundData, MovedData},
+    remedy::DataRemedy,
     remedy::{Remedy, Step},
     rollout::Deployment,
     tables::{ReadTables, TablesError, key},
@@ -58,6 +58,11 @@ pub(super) fn put_data<T: ReadTables>(
         data,
     };
     Ok(transfer.into_iter().chain([moving(MovedData::Copied), moving(MovedData::Empty)]).collect())
+}
+
+/// Whether `remedy` only says that a target has the data already.
+pub(super) fn is_confirmation(remedy: &Remedy) -> bool {
+    matches!(remedy, Remedy::MoveData { data: MovedData::Copied, .. })
 }
 
 /// The move or restore that brings the data of `service` to the target `to`, if one can. Without

@@ -14,7 +14,8 @@ use swell_records::{
     tables::{Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
     team::Owned,
 };
-use swell_values::{ids::DeploymentId, 
+use swell_values::{
+    ids::DeploymentId,
     ids::{PipelineName, ReleaseId},
     subject::Subject,
 };

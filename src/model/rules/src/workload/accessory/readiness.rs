@@ -15,8 +15,8 @@ use swell_values::{
     ids::{DeploymentId, ServiceName},
 };
 
-use crate::workload::data::guard::{self, Need};
 use super::{deployment_of, refusals};
+use crate::workload::data::guard::{self, Need};
 use crate::{monitoring::health::DeploymentHealth, workload::task::lifecycle::needs_migration};
 
 /// Whether the accessories of a deploy let it start.

@@ -75,7 +75,9 @@ fn change<T: Tables>(
             event(context, volume, EventKind::DataExported).data(DataKey::Snapshot, snapshot);
             Ok(())
         }
-        DataAction::Remove { snapshot, why, .. } => remove(context, volume, *snapshot, why.as_ref()),
+        DataAction::Remove { snapshot, why, .. } => {
+            remove(context, volume, *snapshot, why.as_ref())
+        }
         DataAction::Report { job, report, .. } => reports::on_job(context, volume, *job, report),
         &DataAction::ExtendWal { snapshot, from, end, head, age, .. } => {
             reports::extend_wal(context, volume, Extension { snapshot, from, end, head, age })
@@ -338,7 +340,9 @@ pub(crate) fn check_action<T: ReadTables>(tables: &T, action: &Action) -> Result
         }
         Action::Placement(PlacementAction::Move(DataMove { deployment, .. }))
         | Action::Placement(PlacementAction::Scale { deployment, .. }) => deployment.clone(),
-        Action::Pipeline(PipelineAction::Rename { name, .. } | PipelineAction::Remove { name, .. }) => {
+        Action::Pipeline(
+            PipelineAction::Rename { name, .. } | PipelineAction::Remove { name, .. },
+        ) => {
             return check_none_of(tables, |id| id.pipeline.owner() == *name);
         }
         Action::Environment(
@@ -357,5 +361,7 @@ fn check_none_of<T: ReadTables>(
     is_meant: impl Fn(&DeploymentId) -> bool,
 ) -> Result<(), RuleError> {
     let all = tables.scan::<Volume>(&Scan::all(), SCAN_RECORDS_MAX)?;
-    all.iter().filter(|it| is_meant(&it.deployment)).try_for_each(|it| check_no_transfer(tables, it))
+    all.iter()
+        .filter(|it| is_meant(&it.deployment))
+        .try_for_each(|it| check_no_transfer(tables, it))
 }

@@ -59,7 +59,9 @@ pub(crate) fn need<T: ReadTables>(
         let has_failed = match state_for(&volume, rollout.id, now) {
             Some(GuardState::Wanted) => false,
             // Data that never had a snapshot is no worse off than before.
-            Some(GuardState::Failed) if may_wait_for_person && volume.own().next().is_some() => true,
+            Some(GuardState::Failed) if may_wait_for_person && volume.own().next().is_some() => {
+                true
+            }
             _ => continue,
         };
         return Ok(Need::Wait(BlockReason::Snapshot { volume: volume.volume_key(), has_failed }));
@@ -104,7 +106,8 @@ pub(crate) fn request<T: Tables>(
         if state_for(&volume, rollout.id, context.at).is_some() {
             continue;
         }
-        volume.guard = Some(Guard { rollout: rollout.id, state: GuardState::Wanted, at: context.at });
+        volume.guard =
+            Some(Guard { rollout: rollout.id, state: GuardState::Wanted, at: context.at });
         if is_due(context.tables, &volume, context.at)? {
             take_step(context, &mut volume)?;
         }
@@ -143,7 +146,8 @@ pub(super) fn take_step<T: Tables>(
     let Some(guard) = volume.guard else { return Ok(()) };
     let home = volume.home.index;
     if context.at.since(guard.at) > TAKEN_WITHIN || !is_ready(context.tables, home)? {
-        let why = format!("{} did not take the snapshot before {}", volume.home.name, guard.rollout);
+        let why =
+            format!("{} did not take the snapshot before {}", volume.home.name, guard.rollout);
         jobs::note_failure(context, volume, FailureKind::Unreachable, &why);
         return Ok(());
     }
@@ -170,7 +174,12 @@ pub(super) fn mark(volume: &mut Volume, position: Option<u64>, at: Timestamp) {
     let Some(Guard { rollout, state: GuardState::Wanted, .. }) = volume.guard else { return };
     let chains = volume.snapshots.iter_mut().filter_map(|snapshot| snapshot.wal.as_mut());
     for wal in chains.filter(|wal| wal.is_open) {
-        wal.marks.push(Mark { rollout, at, position, application: volume.basis.application.clone() });
+        wal.marks.push(Mark {
+            rollout,
+            at,
+            position,
+            application: volume.basis.application.clone(),
+        });
         wal.marks.drain(..wal.marks.len().saturating_sub(MARKS_MAX));
     }
     volume.settle_guard(GuardState::Taken, at);

@@ -45,7 +45,8 @@ pub(super) fn check_ready<T: ReadTables>(tables: &T, home: &Home) -> Result<(), 
     }
     let target = home.name.clone();
     let is_connected = !connected_of(tables, &[home.index].into())?.is_empty();
-    Err(if is_connected { DataRejection::TooOld(target) } else { DataRejection::Away(target) }.into())
+    Err(if is_connected { DataRejection::TooOld(target) } else { DataRejection::Away(target) }
+        .into())
 }
 
 pub(super) fn failure(at: Timestamp, kind: FailureKind, why: &str) -> Failure {
@@ -149,7 +150,8 @@ pub fn orders_for<T: ReadTables>(
     release.services.retain(|_, service| volume.is_used_by(&service.settings.data));
     for (name, service) in &mut release.services {
         service.data = placement.binding(name, target).map(DesiredData::from);
-        service.settings.backup = file.service.get(name).map(|it| it.backup.clone()).unwrap_or_default();
+        service.settings.backup =
+            file.service.get(name).map(|it| it.backup.clone()).unwrap_or_default();
     }
 
     let chains = volume.open_chains().filter_map(|it| Some((it.number, it.wal.as_ref()?.end)));

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use swell_records::{
-    data::{Cause, DataRejection, Home, Moment, RestoreRequest, Snapshot, Until, Volume, VolumeKey},
+    data::{
+        Cause, DataRejection, Home, Moment, RestoreRequest, Snapshot, Until, Volume, VolumeKey,
+    },
     fleet::{Target, TargetByName},
     rejection::{Rejection, RuleError},
     rollout::{Deployment, RolloutHead, RolloutState},

@@ -3,8 +3,8 @@
 
 use swell_records::{
     data::{
-        Cause, DataRejection, FailureKind, GuardState, Job, JobReport, Method, Snapshot, Volume, Wal,
-        Work,
+        Cause, DataRejection, FailureKind, GuardState, Job, JobReport, Method, Snapshot, Volume,
+        Wal, Work,
     },
     event::{DataKey, EventKind},
     fleet::Target,
@@ -94,7 +94,9 @@ pub(super) fn fail_job<T: Tables>(
     match job.work {
         // The early copy only shortens a move's downtime. A service that cannot be copied while it
         // runs can still move.
-        Work::Snapshot { is_stopped: false, .. } if is_in_transfer && kind == FailureKind::TooSlow => {
+        Work::Snapshot { is_stopped: false, .. }
+            if is_in_transfer && kind == FailureKind::TooSlow =>
+        {
             transfer::proceed(context, volume, None)
         }
         _ if is_in_transfer => transfer::fail(context, volume, failure(context.at, kind, why)),

@@ -47,7 +47,8 @@ pub(crate) fn is_overdue<T: ReadTables>(
     volume: &Volume,
     now: Timestamp,
 ) -> Result<bool, TablesError> {
-    let is_late = due_at(tables, deployment, volume)?.is_some_and(|at| at.plus(OVERDUE_AFTER) < now);
+    let is_late =
+        due_at(tables, deployment, volume)?.is_some_and(|at| at.plus(OVERDUE_AFTER) < now);
     Ok(is_late && serves(tables, deployment, volume)?)
 }
 

@@ -217,7 +217,8 @@ fn may_switch<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, Tables
     for deployment in halt::affected(tables, volume)? {
         let history = TaskHistory::load(tables, &deployment.pipeline, &deployment.environment)?;
         let runs = history.open_runs(tables)?;
-        let is_migrating = runs.iter().any(|it| it.is_migration() && it.state == TaskState::Running);
+        let is_migrating =
+            runs.iter().any(|it| it.is_migration() && it.state == TaskState::Running);
         if is_migrating || !precedence::allows(&deployment, Activity::Transfer) {
             return Ok(false);
         }

@@ -42,7 +42,10 @@ enum Proof<'v> {
     None,
     /// The new target has installed the directories of `volume`. If the old one `has_stopped`, it is
     /// held behind the fence, and cannot have started again.
-    Installed { volume: &'v Volume, has_stopped: bool },
+    Installed {
+        volume: &'v Volume,
+        has_stopped: bool,
+    },
 }
 
 /// Binds the services of `volume` to the target that has installed its data.

@@ -104,7 +104,7 @@ impl OutageCheck {
                 && (self.is_replaced(after, service, is_serving)
                     || self.serves_elsewhere(tables, after, service)?);
             if !is_safe {
-                return Err(self.rejection(after, service.clone(), has_data).into());
+                return Err(self.rejection(tables, after, service.clone(), has_data)?.into());
             }
         }
         Ok(())

@@ -21,8 +21,8 @@ use swell_records::{
 };
 use swell_values::units::Millis;
 
-use crate::workload::data;
 pub use self::clocks::{Clocks, Now};
+use crate::workload::data;
 use crate::{
     rollout::healing,
     workload::{
