@@ -8,7 +8,7 @@ use swell_records::{
     data::{CopyProgress, Destination, DestinationAction, DestinationSettings, Volume},
     event::{DataKey, EventKind},
     rejection::RuleError,
-    tables::{Key as _, Scan, Tables, TablesError},
+    tables::{Key, Scan, Tables, TablesError},
 };
 use swell_values::subject::Subject;
 
