@@ -173,6 +173,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::Task(_)
         | Rejection::Placement(_)
         | Rejection::Accessory(_)
+        | Rejection::Data(_)
         | Rejection::Domain(_)
         | Rejection::Restore(_)
         | Rejection::Protection(_)
