@@ -97,13 +97,19 @@ pub(super) struct Namespace(File);
 impl Namespace {
     /// Creates a namespace in which any user may bind any port, and only loopback has IPv6.
     pub fn create() -> io::Result<Self> {
+        let namespace = Self::without_rules()?;
+        namespace.enter(|| tools::nft(include_str!("in_namespace.nft")))?;
+        Ok(namespace)
+    }
+
+    /// Like [`Self::create`], for a namespace that never gets a link.
+    pub fn without_rules() -> io::Result<Self> {
         on_own_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
             fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")?;
             // This fails in a container that has fewer groups, and only `ping` needs it.
             fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647").ok();
             disable_ipv6("default")?;
-            tools::nft(include_str!("in_namespace.nft"))?;
             File::open("/proc/thread-self/ns/net").map(Self)
         })
     }

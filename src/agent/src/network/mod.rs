@@ -8,12 +8,14 @@
 //! - `names`: where each name leads, and the files through which instances resolve names
 //! - `rules`: the text of the agent's nftables table
 //! - `connections`: shares the kernel's table of connections among the instances
+//! - `closed`: a network that leads nowhere
 //! - `links`: namespaces, veth pairs and forwarding
 //! - `loopback`: reaches a program that listens only on its instance's loopback
 //! - `transit`: keeps the target from routing for other machines
 //! - `tools`: runs `ip` and `nft`
 //! - `firewall`: finds the host's firewalls that are in the way
 
+mod closed;
 mod connections;
 mod firewall;
 mod links;
@@ -28,6 +30,7 @@ mod transit;
 
 pub use self::{firewall::check_private_networks, reconciler::remove_private_networks};
 pub(crate) use self::{
+    closed::ClosedNetwork,
     loopback::lead_to_loopback,
     networks::{Networks, Starting},
 };

@@ -111,6 +111,23 @@ impl Launch {
         })
     }
 
+    /// Expands `words` as a command that runs beside `instance`, whose working directory is
+    /// `folder`.
+    pub fn other_command(
+        deployment: &DeploymentId,
+        instance: &Instance,
+        folder: &Path,
+        host: &HostInfo,
+        words: &[String],
+    ) -> Result<Vec<String>, Refusal> {
+        let id = format!("{}-{}", deployment.pipeline, instance.name());
+        let lookup = |variable: &Variable| variable_of(variable, deployment, instance, &id, host);
+        let fill = |text: &String| {
+            expand(text, lookup).map_err(|error| not_filled(instance, text, &error))
+        };
+        Ok(in_folder(words.iter().map(fill).collect::<Result<_, _>>()?, folder))
+    }
+
     /// Builds the specification for the instance's shim.
     pub fn spec(&self, kind: Isolation) -> ShimSpec {
         ShimSpec {

@@ -27,7 +27,7 @@ use swell_artifacts::tree::check_path;
 
 use super::{
     archive::{self, Attributes, Content, kept_mode},
-    names::{OWN, Owners, at, stored},
+    names::{Owners, at, stored},
 };
 
 /// The memory for the names in the directories that are being read. It fits a million names.
@@ -92,10 +92,20 @@ impl<W: Write> Packer<W> {
         walk.add(&File::from(top), Path::new(name)).map_err(|error| at(folder, error))
     }
 
-    /// Adds a file that only the deployment's user can read. `path` begins with the name of a
+    /// Adds a file that only the owner of `like` can read. `path` begins with the name of a
     /// directory, and must not be in the tar file yet.
-    pub fn add_file(&mut self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
-        let attributes = Attributes { mode: 0o600, uid: OWN, gid: OWN, modified: 0 };
+    pub fn add_file(
+        &mut self,
+        path: impl AsRef<Path>,
+        bytes: &[u8],
+        like: &Metadata,
+    ) -> io::Result<()> {
+        let attributes = Attributes {
+            mode: 0o600,
+            uid: stored(like.uid()),
+            gid: stored(like.gid()),
+            modified: 0,
+        };
         let size = bytes.len() as u64;
         archive::begin_entry(
             &mut self.out,
