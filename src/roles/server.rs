@@ -176,11 +176,17 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         Arc::new(CommitStatuses::new(secrets.clone())),
     ));
     let commits = Commits::new(node.clone(), Some(mirrors));
+    let snapshots = swell_snapshots::SnapshotStore {
+        content: Arc::clone(&content),
+        seal_key: member.identity.seal_key.clone(),
+        fallback: None,
+    };
     let tree = swell_actors::start(swell_actors::Options {
         describe: swell_http::describe_condition,
         node: node.clone(),
         server: member.id,
         content: Arc::clone(&content),
+        snapshots: snapshots.clone(),
         history: folder("history"),
         repositories: repositories.clone(),
         commits: commits.clone(),
@@ -205,6 +211,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         node: node.clone(),
         proposer,
         content,
+        snapshots,
         sessions,
         logs: tree.sessions().build_logs(),
         secrets,

@@ -9,7 +9,7 @@ use crate::setup;
 const NEED_ROOT: &str = "binary(agent) | binary(attempts) | binary(sandbox) | binary(system) \
     | test(data_dirs::) | test(full_disk_is_reported) | test(full_disk_stops_the_server) \
     | test(server_exits_when_its_disk_is_full) | test(writer_has_the_priority) \
-    | test(git_that_was_taken_over) | test(network::transit::)";
+    | test(git_that_was_taken_over) | test(network::transit::) | test(files_belong_to_the_deploy)";
 
 /// The tests that need Landlock's rules for ports.
 const NEED_PORT_RULES: &str =

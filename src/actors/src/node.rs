@@ -23,6 +23,7 @@ use swell_repositories::{Commits, HostedRepositories};
 use swell_rules::{
     control_plane::archive::decide::ArchiveSettings, monitoring::condition::Describe,
 };
+use swell_snapshots::SnapshotStore;
 use swell_values::ids::Epoch;
 use swell_wire::interfaces::{CertificateOrders, GateClient, NotificationReceiver};
 
@@ -37,6 +38,8 @@ pub struct Options {
     pub server: u64,
     /// The store of artifacts, logs and bundles, shared by the cluster.
     pub content: Arc<dyn ContentStore>,
+    /// The snapshots of data in that store.
+    pub snapshots: SnapshotStore,
     /// The folder for the history of services.
     pub history: PathBuf,
     /// The repositories that Groundswell hosts.
@@ -258,6 +261,7 @@ impl NodeState {
             sessions: self.sessions.clone(),
             runners: self.sessions.runner_liveness(),
             content: Arc::clone(&self.options.content),
+            snapshots: self.options.snapshots.clone(),
             repositories: self.options.repositories.clone(),
             commits: self.options.commits.clone(),
             remotes: Arc::clone(&self.options.remotes),

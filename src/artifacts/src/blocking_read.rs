@@ -31,7 +31,7 @@ pub struct ChunkReader {
 
 impl ChunkReader {
     /// A reader of `content`, and the future that feeds it.
-    pub(crate) fn of(content: ByteStream) -> (Self, impl Future<Output = ()>) {
+    pub fn of(content: ByteStream) -> (Self, impl Future<Output = ()>) {
         let (sender, chunks) = mpsc::channel(4);
         let feed = async move {
             // Sending fails only when the reader is gone. The result of its user gives the reason.

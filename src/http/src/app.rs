@@ -46,12 +46,15 @@ use swell_records::{
 };
 use swell_repositories::{Commits, HostedRepositories};
 use swell_security::ServerIdentity;
+use swell_snapshots::SnapshotStore;
 use swell_values::subject::Subject;
 use swell_wire::interfaces::{LogSource, Proposal, Proposer, SessionSink};
 
 /// Maximum number of requests that read the archive concurrently; further ones queue. Each read may
 /// hold a few dozen MiB.
 const ARCHIVE_READS_MAX: usize = 4;
+/// Maximum number of concurrent imports and exports of data. Further ones are refused.
+const DATA_STREAMS_MAX: usize = 4;
 /// Maximum number of large webhook deliveries that are held in memory at the same time.
 const LARGE_DELIVERIES_MAX: usize = 2;
 /// Response header with the log index of the state that was read.
@@ -67,6 +70,8 @@ pub struct Api {
     pub proposer: Arc<dyn Proposer>,
     /// Stores artifacts, logs, and the output of failed instances.
     pub content: Arc<dyn ContentStore>,
+    /// The snapshots of data in that store.
+    pub snapshots: SnapshotStore,
     /// Handles the sessions of agents, gateways and runners.
     pub sessions: Arc<dyn SessionSink>,
     /// The logs of running builds.
@@ -164,6 +169,7 @@ pub struct AppState {
     pub(super) summaries: Arc<Summaries>,
     pub(super) dashboard: DashboardFiles,
     pub(super) large_deliveries: Arc<Semaphore>,
+    pub(super) data_streams: Arc<Semaphore>,
     pub(super) log_relay: Arc<LogRelay>,
     pub(super) pulls: Arc<Pulls>,
     /// Bounds how many requests read the archive at a time.
@@ -227,6 +233,7 @@ impl App {
             quotas,
             waits,
             large_deliveries: Arc::new(Semaphore::new(LARGE_DELIVERIES_MAX)),
+            data_streams: Arc::new(Semaphore::new(DATA_STREAMS_MAX)),
             log_relay,
             archive_reads,
         }))

@@ -22,7 +22,8 @@ use crate::{
         people, permissions, pipelines, placements, plans, previews, protections, provenance,
         reconfigurations, registries, releases, repositories, restarts, rollbacks, rollouts,
         runners, secret_deliveries, secrets, service_history, service_logs, sessions, sign_in,
-        single_sign_on, targets, task_attempts, tasks, teams, test_results, tokens, triggers, why,
+        single_sign_on, targets, task_attempts, tasks, teams, test_results, tokens, triggers,
+        volume_content, volume_work, why,
     },
 };
 use swell_rules::authorization::access::Permission as P;
@@ -273,6 +274,16 @@ pub fn documented() -> Vec<Documented> {
         of(READ, routes!(tasks::get)),
         of(may(P::RunCommand, On::Path), routes!(tasks::cancel)),
         of(may(P::RunCommand, On::Path), routes!(tasks::resolve)),
+        streaming(
+            RequestClass::Transfer,
+            may(P::ManageData, On::Command),
+            routes!(volume_content::import),
+        ),
+        on(
+            RequestClass::Transfer,
+            may(P::ManageData, On::Command),
+            routes!(volume_content::export),
+        ),
         of(READ, routes!(flags::list)),
         of(may(P::SetFlag, On::Path), routes!(flags::change)),
         on(RequestClass::Watch, may(P::ReadOutput, On::Path), routes!(tasks::output)),
@@ -343,6 +354,14 @@ pub fn undocumented() -> Vec<Undocumented> {
             class: RequestClass::Secrets,
             routes: routing::post(task_attempts::step)
                 .layer(DefaultBodyLimit::max(task_attempts::REPORT_BYTES_MAX)),
+        },
+        Undocumented {
+            methods: POST,
+            path: "/v1/agents/volumes/{pipeline}/{environment}/{id}/{step}",
+            needs: Needs::OneOf(&[Role::Agent]),
+            streams: true,
+            class: RequestClass::Volumes,
+            routes: routing::post(volume_work::step),
         },
         Undocumented {
             methods: &[Method::POST],

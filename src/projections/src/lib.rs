@@ -10,6 +10,7 @@
 //!   has
 //! - `open_rollouts`: the rollouts that have not ended, with their inputs
 //! - `flags`, `tasks`: the feature flags and the open task runs that each target is sent
+//! - `volumes`: the volumes for which each target has something to do
 //! - `addresses`, `target_addresses`: the names that each target is sent, and where all targets are
 //! - `targets`: targets by name and by address
 //! - `build_queue`: queued builds, and the running attempts of runners and pipelines
@@ -30,6 +31,7 @@ pub mod routes;
 mod target_addresses;
 pub mod targets;
 pub mod tasks;
+pub mod volumes;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

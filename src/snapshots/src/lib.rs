@@ -8,6 +8,7 @@
 //! - `wal`: the list of the pieces of PostgreSQL's write-ahead log
 //! - `tree`: turns directories into a tar file, and back
 //! - `in_store`: the objects in a server's content store
+//! - `volume_store`: the objects of one volume on a server, with the destination to fall back on
 //! - `parallel`: works on a few objects at once
 
 pub mod in_store;
@@ -16,10 +17,16 @@ mod objects;
 mod parallel;
 pub mod stream;
 pub mod tree;
+mod volume_store;
 pub mod wal;
 
 pub use self::{
     in_store::InStore,
     key::{DataKey, OBJECT_BYTES_MAX, PLAIN_BYTES_MAX},
     objects::{Objects, is_damage, lost},
+    volume_store::{Fallback, SnapshotStore, VolumeStore},
 };
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

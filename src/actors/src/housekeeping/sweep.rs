@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeSet,
+    io,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -21,9 +22,11 @@ use swell_records::{
     archive::{ArchiveKind, SegmentSummary, segments_of},
     build::cache::{CacheTotals, SavedCache},
     cluster::Cluster,
+    data::{Snapshot, Volume, VolumeId, Work},
     tables::{ReadTables as _, Scan, TablesError},
 };
 use swell_rules::artifact::release::retention::unnamed_content;
+use swell_snapshots::{SnapshotStore, VolumeStore, is_damage};
 use swell_values::{digest::Digest, subject::Subject, units::Millis};
 use swell_wire::{content::sweep_interval, interfaces::ProposeError};
 
@@ -64,7 +67,7 @@ impl PeriodicTask for SweepTask {
             return Ok(POLL_INTERVAL);
         }
 
-        match sweep_unnamed(&context.node, &context.content, UNNAMED_KEPT).await {
+        match sweep_unnamed(&context.node, &context.snapshots, UNNAMED_KEPT).await {
             Ok(0) => {}
             Ok(deleted) => tracing::info!(deleted, "deleted unreferenced content"),
             Err(SweepError::Tables(error)) => return Err(error.into()),
@@ -114,9 +117,10 @@ pub(crate) enum SweepError {
 /// was garbage.
 pub(crate) async fn sweep_unnamed(
     node: &Node,
-    content: &Arc<dyn ContentStore>,
+    snapshots: &SnapshotStore,
     unused_for: Millis,
 ) -> Result<usize, SweepError> {
+    let content = &snapshots.content;
     // Fail early, without listing the store, if the latest state cannot be read.
     drop(node.linearizable_view().await?);
     let mut deleted = 0;
@@ -138,10 +142,12 @@ pub(crate) async fn sweep_unnamed(
                 unnamed_content(&view, stored)?,
                 archive_lists(&view)?,
                 cache_indexes(&view)?,
+                volume_lists(&view)?,
             ))
         };
 
-        let (unnamed, lists, indexes) = tokio::task::spawn_blocking(read).await??;
+        let (unnamed, lists, indexes, volumes) = tokio::task::spawn_blocking(read).await??;
+        let unnamed = outside_snapshots(snapshots, volumes, unnamed).await;
 
         // Some objects are named only by another object: a segment by a list of the archive, and a
         // chunk by the index of a cache. If such a list cannot be read, we do not know what it
@@ -184,6 +190,98 @@ pub(crate) async fn sweep_unnamed(
             }
         }
     }
+}
+
+/// The lists that name the objects of one volume.
+struct VolumeLists {
+    id: VolumeId,
+    snapshots: Vec<SnapshotLists>,
+}
+
+struct SnapshotLists {
+    root: Digest,
+    wal_head: Option<Digest>,
+    /// Whether the snapshot is known to have lost an object.
+    is_damaged: bool,
+}
+
+fn volume_lists(view: &View) -> Result<Vec<VolumeLists>, TablesError> {
+    let mut volumes = Vec::new();
+    view.for_each(Scan::all(), |volume: Volume| {
+        let lists_of = |snapshot: &Snapshot| SnapshotLists {
+            root: snapshot.root,
+            wal_head: snapshot.wal.as_ref().and_then(|wal| wal.head),
+            is_damaged: snapshot.damage.is_some(),
+        };
+        let mut snapshots = Vec::from_iter(volume.snapshots.iter().map(lists_of));
+        // A job keeps the head of the WAL that it began with, while its snapshot gets newer ones.
+        if let Some(Work::Stage(source)) = volume.job.map(|job| job.work) {
+            snapshots.push(SnapshotLists {
+                root: source.root,
+                wal_head: source.wal,
+                is_damaged: false,
+            });
+        }
+        volumes.push(VolumeLists { id: volume.id, snapshots });
+    })?;
+    Ok(volumes)
+}
+
+/// Those of `unnamed` that no snapshot needs.
+///
+/// If a list cannot be read, any object of its volume may be needed, so all of them stay. If the
+/// list is lost for good, the leader's next check of the snapshots records the damage. From then
+/// on, only what can still be found of that snapshot stays.
+async fn outside_snapshots(
+    snapshots: &SnapshotStore,
+    volumes: Vec<VolumeLists>,
+    unnamed: Vec<Digest>,
+) -> BTreeSet<Digest> {
+    let mut unnamed = BTreeSet::from_iter(unnamed);
+    for volume in volumes {
+        let store = snapshots.of(volume.id);
+        let needed = match listed_objects(&store, &volume.snapshots).await {
+            Ok(listed) => listed,
+            Err(error) => {
+                tracing::warn!(volume = %volume.id, %error, "failed to read the list of a snapshot, keeping all objects of its volume");
+                owned_among(&*snapshots.content, &store, &unnamed).await
+            }
+        };
+        for digest in &needed {
+            unnamed.remove(digest);
+        }
+    }
+    unnamed
+}
+
+async fn listed_objects(
+    store: &VolumeStore,
+    snapshots: &[SnapshotLists],
+) -> io::Result<BTreeSet<Digest>> {
+    let mut listed = BTreeSet::new();
+    for snapshot in snapshots {
+        match store.list(snapshot.root, snapshot.wal_head, &mut listed).await {
+            Err(error) if snapshot.is_damaged && is_damage(&error) => {}
+            walked => walked?,
+        }
+    }
+    Ok(listed)
+}
+
+/// Those of `digests` that are objects of a volume, or cannot be read.
+async fn owned_among(
+    content: &dyn ContentStore,
+    volume: &VolumeStore,
+    digests: &BTreeSet<Digest>,
+) -> BTreeSet<Digest> {
+    let prefix = volume.key().prefix();
+    let mut owned = BTreeSet::new();
+    for digest in digests {
+        if !matches!(size_if_begins_with(content, *digest, &prefix).await, Ok(None)) {
+            owned.insert(*digest);
+        }
+    }
+    owned
 }
 
 /// The segments below `lists`, or `None` if a list is lost. Any segment may then be needed, because
@@ -245,7 +343,10 @@ async fn some_stored(
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::io::Write as _;
+
     use super::*;
+    use crate::reconcile::leader_context::tests::snapshots_in;
     use swell_artifacts::cache::objects::{CacheIndex, header};
     use swell_artifacts::store::{Embedded, EmbeddedOptions, stream_of};
     use swell_pipeline_file::PipelineFile;
@@ -256,19 +357,24 @@ mod tests {
             cache::{CacheAction, Lookup, NewCache},
         },
         command::Action,
+        data::{Cause, DataAction, Home, Method, VolumeKey, Wal},
         fleet::FleetAction,
         pipeline::{PipelineAction, Retention, Source},
         release::{ArtifactAction, StoredArtifact},
         repository::{RefUpdate, RepositoryAction},
     };
     use swell_rules::testing::{FILE, request};
+    use swell_snapshots::{stream::Writer, wal};
     use swell_values::{
-        ids::BuildId,
+        ids::{BuildId, DeploymentId},
         principal::{Principal, Role},
         testing::name,
         units::ByteSize,
     };
-    use swell_wire::interfaces::{Proposal, Proposer};
+    use swell_wire::{
+        data::WalPiece,
+        interfaces::{Proposal, Proposer},
+    };
 
     const SOON: Duration = Duration::from_secs(20);
 
@@ -345,7 +451,10 @@ mod tests {
             let cache = NewCache { key: Default::default(), index };
             apply(&node, CacheAction::Save { build, attempt, cache, bytes: 1, total_bytes_max: 9 })
                 .await;
-            assert_eq!(sweep_unnamed(&node, &content, UNNAMED_KEPT).await.unwrap(), swept);
+            assert_eq!(
+                sweep_unnamed(&node, &snapshots_in(&content), UNNAMED_KEPT).await.unwrap(),
+                swept
+            );
             let left: BTreeSet<_> = content
                 .list(None, 10)
                 .await
@@ -355,6 +464,69 @@ mod tests {
                 .collect();
             assert_eq!(left, [shared, own, index].into());
         }
+        node.shutdown().await.unwrap();
+    }
+
+    /// Stores a snapshot of one chunk, with a WAL of one piece, and records it in the volume `id`.
+    async fn snapshot(node: &Node, snapshots: &SnapshotStore, id: VolumeId) -> (VolumeKey, Digest) {
+        let store = snapshots.of(id);
+        let writing = store.blocking(|key, objects| {
+            let mut writer = Writer::new(key, objects);
+            writer.write_all(b"rows")?;
+            let (object, bytes) = key.seal(b"commit")?;
+            objects.put(object, bytes)?;
+            let piece = WalPiece { timeline: 1, start: 0, bytes: 6, object };
+            Ok((writer.finish()?.root, wal::append(key, objects, None, &[piece])?))
+        });
+        let (root, head) = writing.await.unwrap();
+
+        let at = node.now();
+        let home = Home { index: 0, name: name("web-0") };
+        let deployment = DeploymentId::new(&name("shop"), &name("production"));
+        let mut volume = Volume { id, ..Volume::new(deployment, name("db"), home, at) };
+        volume.snapshots.push(Snapshot {
+            number: 1,
+            at,
+            cause: Cause::Request,
+            method: Method::BaseBackup,
+            root,
+            bytes: 4,
+            pause: Millis(0),
+            directories: BTreeSet::new(),
+            target: name("web-0"),
+            release: None,
+            application: None,
+            secrets: Default::default(),
+            undone_migrations: Vec::new(),
+            wal: Some(Wal { head: Some(head), end: 6, until: at, is_open: false, marks: vec![] }),
+            safe_until: None,
+            damage: None,
+        });
+        let key = volume.volume_key();
+        apply(node, DataAction::Adopt(Box::new(volume))).await;
+        (key, root)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn objects_of_snapshots_stay_and_a_lost_list_holds_back_only_its_own_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let (node, content) = start(dir.path()).await;
+        let snapshots = snapshots_in(&content);
+        let sweep = async || sweep_unnamed(&node, &snapshots, Millis(0)).await.unwrap();
+        let (first, root) = snapshot(&node, &snapshots, VolumeId(1)).await;
+        let (second, _) = snapshot(&node, &snapshots, VolumeId(2)).await;
+        let store = snapshots.of(first.id);
+        store.put(store.key().seal(b"of a failed snapshot").unwrap().1).await.unwrap();
+        assert_eq!(sweep().await, 1);
+        assert_eq!(content.list(None, 20).await.unwrap().len(), 10);
+
+        assert!(content.delete(root).await.unwrap());
+        apply(&node, DataAction::Remove { volume: second, snapshot: None, why: None }).await;
+        assert_eq!(sweep().await, 5, "only the objects of the second volume");
+
+        let why = "lost".to_owned();
+        apply(&node, DataAction::RecordDamage { volume: first, snapshot: 1, why }).await;
+        assert_eq!(sweep().await, 2, "the page and the chunk, but not the WAL");
         node.shutdown().await.unwrap();
     }
 
@@ -405,11 +577,11 @@ mod tests {
         apply(&node, push).await;
 
         assert_eq!(
-            sweep_unnamed(&node, &content, Millis::from_secs(86_400)).await.unwrap(),
+            sweep_unnamed(&node, &snapshots_in(&content), Millis::from_secs(86_400)).await.unwrap(),
             0,
             "all of it is young"
         );
-        assert_eq!(sweep_unnamed(&node, &content, Millis(0)).await.unwrap(), 2);
+        assert_eq!(sweep_unnamed(&node, &snapshots_in(&content), Millis(0)).await.unwrap(), 2);
         let left: BTreeSet<_> =
             content.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();
         assert_eq!(left, [archive, manifest, bundle].into());
@@ -417,20 +589,20 @@ mod tests {
         apply(&node, PipelineAction::Remove { name: "shop".parse().unwrap() }).await;
         apply(&node, ArtifactAction::Delete { digests: vec![archive] }).await;
         assert_eq!(
-            sweep_unnamed(&node, &content, Millis(0)).await.unwrap(),
+            sweep_unnamed(&node, &snapshots_in(&content), Millis(0)).await.unwrap(),
             2,
             "the archive and its manifest"
         );
         content.put(stream_of("late garbage"), None).await.unwrap();
         node.shutdown().await.unwrap();
-        sweep_unnamed(&node, &content, Millis(0)).await.unwrap_err();
+        sweep_unnamed(&node, &snapshots_in(&content), Millis(0)).await.unwrap_err();
         assert_eq!(
             content.list(None, 10).await.unwrap().len(),
             2,
             "where state is not known, nothing is garbage"
         );
         std::fs::remove_dir_all(dir.path().join("content")).unwrap();
-        let error = sweep_unnamed(&node, &content, Millis(0)).await.unwrap_err();
+        let error = sweep_unnamed(&node, &snapshots_in(&content), Millis(0)).await.unwrap_err();
         assert!(
             matches!(error, SweepError::NoState(_)),
             "the store is not listed in vain: {error}"

@@ -23,6 +23,7 @@ use swell_repositories::{Commits, HostedRepositories};
 use swell_rules::{
     control_plane::archive::decide::ArchiveSettings, monitoring::condition::Describe,
 };
+use swell_snapshots::SnapshotStore;
 use swell_values::{ids::Epoch, principal::Principal};
 use swell_wire::interfaces::{
     CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer,
@@ -49,6 +50,7 @@ pub(crate) struct LeaderArguments {
     pub sessions: Sessions,
     pub runners: Arc<RunnerLiveness>,
     pub content: Arc<dyn ContentStore>,
+    pub snapshots: SnapshotStore,
     pub repositories: HostedRepositories,
     pub commits: Commits,
     pub remotes: Arc<Remotes>,
@@ -68,6 +70,7 @@ pub(crate) struct LeaderContext {
     pub runners: Arc<RunnerLiveness>,
     pub absence_clock: AbsenceClock,
     pub content: Arc<dyn ContentStore>,
+    pub snapshots: SnapshotStore,
     pub repositories: HostedRepositories,
     pub commits: Commits,
     pub remotes: Arc<Remotes>,
@@ -107,6 +110,7 @@ impl LeaderContext {
             sessions,
             runners,
             content,
+            snapshots,
             repositories,
             commits,
             receivers,
@@ -131,6 +135,7 @@ impl LeaderContext {
             sessions,
             runners,
             content,
+            snapshots,
             repositories,
             commits,
             remotes,
@@ -249,6 +254,12 @@ pub(crate) mod tests {
         }
     }
 
+    /// The snapshots in `content`, without a destination.
+    pub(crate) fn snapshots_in(content: &Arc<dyn ContentStore>) -> SnapshotStore {
+        let seal_key = swell_security::SealKey::from_hex(&"07".repeat(32)).unwrap();
+        SnapshotStore { content: Arc::clone(content), seal_key, fallback: None }
+    }
+
     /// The arguments for the leader of a new cluster, in which nothing else records presence.
     pub(crate) async fn arguments(dir: &Path) -> LeaderArguments {
         let node = Node::start(swell_raft::Options::new(dir.join("node"), 1)).await.unwrap();
@@ -301,6 +312,7 @@ pub(crate) mod tests {
                 detail: None,
                 remedy: String::new(),
             },
+            snapshots: snapshots_in(&content),
             content,
             node,
         }

@@ -126,6 +126,8 @@ impl Quotas {
             Some(Role::Runner) if class != RequestClass::Certificates => {
                 (rate.map(|rate| rate.saturating_mul(RUNNER_RATE_TIMES)), half)
             }
+            // A rate would slow down a restore, and leave the agent no requests for anything else.
+            Some(Role::Agent) if class == RequestClass::Volumes => (None, half),
             Some(_) => (rate, concurrency.map(|concurrency| concurrency.min(places / 4))),
         };
         self.count(sender, class, rate, concurrency, now)

@@ -46,6 +46,8 @@ pub enum RequestClass {
     Layers,
     /// Secrets for services. A rollback needs them even if its artifact is already on the target.
     Secrets,
+    /// Agents' work on volumes. A snapshot takes one request for each MiB, and several at once.
+    Volumes,
     /// Joins and certificate renewals. After an outage, a whole fleet may request them at once.
     Certificates,
     /// Webhook deliveries and sign-ins, whose sender is known only after the body is read.
@@ -80,6 +82,7 @@ impl RequestClass {
             RequestClass::Change
             | RequestClass::Read
             | RequestClass::Secrets
+            | RequestClass::Volumes
             | RequestClass::Certificates
             | RequestClass::Dashboard
             | RequestClass::Hook => 1,
@@ -111,6 +114,7 @@ impl RequestClass {
             RequestClass::Caches => "transfers of caches",
             RequestClass::Layers => "downloads of layers",
             RequestClass::Secrets => "requests for secrets",
+            RequestClass::Volumes => "transfers of snapshots",
             RequestClass::Certificates => "joins and renewals",
             RequestClass::Hook => "deliveries of forges and sign-ins",
             RequestClass::Output => "uploads of output",
@@ -186,6 +190,9 @@ const RESULTS: usize = 64;
 const CACHES: usize = 64;
 const LAYERS: usize = 32;
 const SECRETS: usize = 64;
+
+/// Concurrent requests of agents about volumes. Each may hold an object of 4 MiB in memory.
+const VOLUMES: usize = 64;
 
 /// Requests for files of the dashboard, which are answered from memory.
 const DASHBOARD_FILES: usize = 256;
@@ -300,6 +307,7 @@ impl Limits {
             RequestClass::Caches => CACHES,
             RequestClass::Layers => LAYERS,
             RequestClass::Secrets => SECRETS,
+            RequestClass::Volumes => VOLUMES,
             RequestClass::Certificates => self.certificates,
             RequestClass::Hook => HOOKS,
             RequestClass::Output => self.outputs,

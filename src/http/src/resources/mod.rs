@@ -76,4 +76,6 @@ pub mod tasks;
 pub mod teams;
 pub mod test_results;
 pub mod tokens;
+pub mod volume_content;
+pub mod volume_work;
 pub mod why;

@@ -108,7 +108,8 @@ pub async fn step(
     rmp_serde::to_vec(&()).map_err(Problem::internal)
 }
 
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+/// Parses an agent's request.
+pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     rmp_serde::from_slice(body).map_err(|_| {
         Problem::invalid("failed to parse the body", "run the server's version of the agent")
     })

@@ -154,6 +154,7 @@ fn machines_reach_only_what_is_listed_here() {
         "POST /v1/agents/logs/{ticket}",
         "POST /v1/agents/patches/{digest}",
         "POST /v1/agents/tasks/{id}/{attempt}/{step}",
+        "POST /v1/agents/volumes/{pipeline}/{environment}/{id}/{step}",
         "POST /v1/blobs",
         "POST /v1/targets/{name}/drain",
     ];

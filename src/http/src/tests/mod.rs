@@ -17,6 +17,7 @@ mod streams;
 mod tls;
 mod tokens;
 mod traffic;
+mod volume_objects;
 
 use std::{
     path::Path,
@@ -105,6 +106,7 @@ impl Server {
             node: node.clone(),
             proposer: Arc::new(node.clone()),
             content: Arc::clone(&content),
+            snapshots: snapshots_in(&content),
             sessions: sessions.clone(),
             logs: logs.clone(),
             secrets: Arc::new(crate::Secrets::new(
@@ -207,6 +209,12 @@ impl Server {
     async fn try_apply(&self, action: impl Into<Action>) -> Result<Outcome, ProposeError> {
         self.node.propose(Proposal::new(action, Principal::system("test"))).await
     }
+}
+
+/// The snapshots in `content`, without a destination.
+pub fn snapshots_in(content: &Arc<dyn ContentStore>) -> swell_snapshots::SnapshotStore {
+    let seal_key = swell_security::SealKey::from_hex(&"07".repeat(32)).unwrap();
+    swell_snapshots::SnapshotStore { content: Arc::clone(content), seal_key, fallback: None }
 }
 
 pub async fn answer(request: RequestBuilder) -> (StatusCode, Value) {

@@ -10,6 +10,10 @@ const BLOCK_BYTES: u64 = 512;
 /// The room in a header for a path, and for the target of a link.
 const NAME_BYTES: usize = 100;
 
+/// The most bytes in the holes of sparse files. Holes are read as zeros, and cost their maker
+/// nothing, so without a bound one file could keep a reader busy for years.
+pub(super) const HOLE_BYTES_MAX: u64 = 1 << 40;
+
 /// What a header says besides names.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Attributes {

@@ -14,7 +14,7 @@ use swell_artifacts::{
 use tar::EntryType;
 
 use super::{
-    archive::{Attributes, kept_mode},
+    archive::{Attributes, HOLE_BYTES_MAX, kept_mode},
     names::{OWN, at},
 };
 
@@ -64,8 +64,15 @@ pub(super) fn for_each<'n>(
     names: &[&'n str],
     mut each: impl FnMut(Checked<'n>, &mut Entry<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
+    let mut sparse_bytes: u64 = 0;
     let has_end = entries::for_each_plain(tar, |path, entry| {
         let path = relative(&path);
+        if entry.header().entry_type().is_gnu_sparse() {
+            sparse_bytes = sparse_bytes.saturating_add(entry.size());
+        }
+        if sparse_bytes > HOLE_BYTES_MAX {
+            return Err(refused(path, "brings its sparse files to more than 1 TiB"));
+        }
         let Some(checked) = check_entry(path, entry, names)? else { return Ok(()) };
         each(checked, entry).map_err(|error| at(path, error))
     })?;

@@ -26,7 +26,7 @@ use nix::{
 use swell_artifacts::tree::check_path;
 
 use super::{
-    archive::{self, Attributes, Content, kept_mode},
+    archive::{self, Attributes, Content, HOLE_BYTES_MAX, kept_mode},
     names::{Owners, at, stored},
 };
 
@@ -38,10 +38,6 @@ const LINKED_BYTES_MAX: usize = 16 << 20;
 
 /// What keeping a name costs besides its bytes.
 const NAME_COST_BYTES: usize = 48;
-
-/// The most bytes in the holes of one directory's files. Holes are read as zeros, and cost a
-/// service nothing, so without a bound it could keep its agent reading for years.
-const HOLE_BYTES_MAX: u64 = 1 << 40;
 
 const BUFFER_BYTES: usize = 256 << 10;
 

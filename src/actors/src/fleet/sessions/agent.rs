@@ -45,10 +45,11 @@ use swell_values::{
     units::Millis,
 };
 use swell_wire::{
+    data::AssignedVolume,
     desired::StateVersion,
     frames::{self, DesiredFrames},
     interfaces::{Link, Outgoing, Proposal, ProposeError, Proposer},
-    protocol::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent},
+    protocol::{AgentHello, AgentToServer, Refusal, SILENCE_MAX, ServerToAgent, awaits_upgrade},
     task::messages::AssignedTask,
 };
 
@@ -89,6 +90,8 @@ struct Session<'s> {
     plan_hash: Option<u64>,
     /// The task runs that this session last sent.
     tasks: Vec<AssignedTask>,
+    /// The volumes that this session last sent. None before the first time.
+    volumes: Option<Vec<AssignedVolume>>,
     flags: SentFlags,
     addresses: SentAddresses,
     /// The interval of the history for which the agent was last asked.
@@ -101,7 +104,8 @@ struct Changes {
     /// What the desired state relies on.
     first: Vec<ServerToAgent>,
     desired: Option<DesiredFrames>,
-    tasks: Option<ServerToAgent>,
+    /// The tasks and the volumes, which rely on the desired state.
+    last: Vec<ServerToAgent>,
 }
 
 impl Drop for Session<'_> {
@@ -250,6 +254,7 @@ async fn open<'s>(
         is_behind: false,
         plan_hash: None,
         tasks: Vec::new(),
+        volumes: None,
         flags: SentFlags::new(),
         addresses: SentAddresses::new(targets_hash.unwrap_or_default()),
         usage_slot: 0,
@@ -387,7 +392,7 @@ impl Session<'_> {
         let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
         let processes = processes.into_iter().map(Box::new).map(ServerToAgent::ReadProcesses);
         let first = Vec::from_iter(acknowledged.into_iter().chain(routed).chain(changes.first));
-        let last = changes.tasks.into_iter().chain(heartbeat).chain(usage);
+        let last = changes.last.into_iter().chain(heartbeat).chain(usage);
         let last = Vec::from_iter(last.chain(logs).chain(processes));
         let frames = first.into_iter().chain(changes.desired.into_iter().flatten()).chain(last);
 
@@ -439,8 +444,8 @@ impl Session<'_> {
             .is_some_and(|target| !target.is_displaced && target.info.name == self.name)
     }
 
-    /// The distribution plan, the flags, the desired state and the tasks, each if it has changed.
-    /// All are read at one log index.
+    /// The distribution plan, the flags, the desired state, the tasks and the volumes, each if it
+    /// has changed. All are read at one log index.
     fn changes(&mut self) -> Changes {
         let projections = self.shared.view.read();
         let desired = self.changed_desired(&projections);
@@ -462,7 +467,20 @@ impl Session<'_> {
         let tasks = (std::mem::replace(&mut self.tasks, tasks.clone()) != tasks)
             .then_some(ServerToAgent::Tasks(tasks));
         let plan = plan.map(ServerToAgent::Distribution);
-        Changes { first: plan.into_iter().chain(flags).chain(addresses).collect(), desired, tasks }
+        let last = tasks.into_iter().chain(self.changed_volumes(&projections)).collect();
+        Changes { first: plan.into_iter().chain(flags).chain(addresses).collect(), desired, last }
+    }
+
+    /// Returns the agent's volumes if they have changed. They are sent once even if there are none,
+    /// so that it ends the work of an earlier session. A server that is behind sends nothing,
+    /// because the agent would discard what it has staged for a transfer that is still open.
+    fn changed_volumes(&mut self, projections: &Projections) -> Option<ServerToAgent> {
+        if self.is_behind || awaits_upgrade(self.version) {
+            return None;
+        }
+        let volumes = projections.volumes.of(self.target);
+        let before = self.volumes.replace(volumes.clone());
+        (before != self.volumes).then_some(ServerToAgent::Volumes(volumes))
     }
 
     /// Returns the names and addresses that the agent lacks, unless this server is behind it.

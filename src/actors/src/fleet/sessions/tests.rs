@@ -163,12 +163,12 @@ struct Agent {
 }
 
 impl Agent {
-    /// The next frame that is no heartbeat; `None`: the session is over.
+    /// The next frame that is no heartbeat, and not about volumes; `None`: the session is over.
     async fn receive(&mut self) -> Option<ServerToAgent> {
         let mut news = self.receiving.by_ref().filter(|frame| {
             std::future::ready(!matches!(
                 frame,
-                ServerToAgent::Heartbeat | ServerToAgent::ReadUsage(_)
+                ServerToAgent::Heartbeat | ServerToAgent::ReadUsage(_) | ServerToAgent::Volumes(_)
             ))
         });
         timeout(WAIT_MAX, news.next()).await.unwrap()
@@ -432,7 +432,7 @@ async fn heartbeat_takes_the_place_of_nothing_that_waits_with_it() {
     // outbox.
     let session = agent::serve(&server.sessions.agents, &mut link);
     let agent = async {
-        while !matches!(receiving.next().await, Some(ServerToAgent::Desired(_))) {}
+        while !matches!(receiving.next().await, Some(ServerToAgent::Volumes(_))) {}
         let outbox = server.sessions.agents.sessions.outbox(0).unwrap();
         outbox.heartbeat();
         assert_eq!(receiving.next().await, Some(ServerToAgent::Heartbeat));
@@ -445,6 +445,19 @@ async fn heartbeat_takes_the_place_of_nothing_that_waits_with_it() {
         outbox.end(outbox::End::Replaced);
     };
     timeout(WAIT_MAX, futures::future::join(session, agent)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn volumes_follow_the_first_desired_state_unless_the_agent_awaits_its_upgrade() {
+    let server = Server::start().await;
+    let none = ServerToAgent::Volumes(Vec::new());
+    for (number, version, next) in [(1, PROTOCOL_VERSION, none), (2, 12, ServerToAgent::Heartbeat)]
+    {
+        let mut agent =
+            server.admit(AgentHello { version, ..hello(&format!("a{number}"), number) }).await;
+        server.sessions.agents.sessions.outbox(number - 1).unwrap().heartbeat();
+        assert_eq!(timeout(WAIT_MAX, agent.receiving.next()).await.unwrap(), Some(next));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,6 +17,7 @@ use swell_projections::{
     presence::Presence,
     targets::Targets,
     tasks::Tasks,
+    volumes::Volumes,
 };
 use swell_raft::{FeedItem, Node, View};
 use swell_records::{change::AppliedBatch, tables::TablesError};
@@ -31,6 +32,7 @@ pub(super) struct Projections {
     pub presence: Presence,
     pub distribution: Distribution,
     pub tasks: Tasks,
+    pub volumes: Volumes,
     pub flags: Flags,
     pub addresses: Addresses,
 }
@@ -50,6 +52,7 @@ impl Projections {
             presence,
             distribution,
             tasks: Tasks::from_tables(view)?,
+            volumes: Volumes::from_tables(view)?,
             flags: Flags::from_tables(view)?,
             addresses: Addresses::from_tables(view)?,
         })
@@ -128,6 +131,7 @@ impl FleetView {
                 presence,
                 distribution,
                 tasks,
+                volumes,
                 flags,
                 addresses,
             } = &mut *projections;
@@ -142,6 +146,7 @@ impl FleetView {
                 assigned,
                 distribution.update(batch, moved, &state, fleet)?
                     | tasks.update(batch)
+                    | volumes.update(batch)
                     | flags.update(batch, &state)?
                     | addresses.update(batch, &state, assignments)?,
             )

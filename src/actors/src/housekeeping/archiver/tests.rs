@@ -10,7 +10,7 @@ use std::{
 use futures::future::join_all;
 
 use super::*;
-use crate::housekeeping::sweep::sweep_unnamed;
+use crate::{housekeeping::sweep::sweep_unnamed, reconcile::leader_context::tests::snapshots_in};
 use swell_artifacts::{
     segments::{
         events::{Wanted, events_after},
@@ -227,7 +227,7 @@ async fn archiver_killed_at_any_step_loses_and_doubles_nothing() {
         server.assert_complete().await;
         // The sweep deletes what the crashed process stored but never referenced, and keeps
         // referenced objects.
-        sweep_unnamed(&server.node, &server.content, Millis(0)).await.unwrap();
+        sweep_unnamed(&server.node, &snapshots_in(&server.content), Millis(0)).await.unwrap();
         server.assert_complete().await;
         server.node.shutdown().await.unwrap();
         drop(server);
@@ -264,7 +264,7 @@ async fn segments_are_merged_and_the_sweep_keeps_what_state_names_through_lists(
     assert!(events.len() < 64 && events.iter().any(|segment| segment.is_index), "{}", events.len());
     server.assert_complete().await;
     assert!(
-        sweep_unnamed(&server.node, &server.content, Millis(0)).await.unwrap() >= 32,
+        sweep_unnamed(&server.node, &snapshots_in(&server.content), Millis(0)).await.unwrap() >= 32,
         "those that were merged"
     );
     server.assert_complete().await;
@@ -278,7 +278,10 @@ async fn segments_are_merged_and_the_sweep_keeps_what_state_names_through_lists(
     };
     let before = stored(server.content.list(None, 10_000).await.unwrap());
     server.content.put(stream_of("an expired artifact"), None).await.unwrap();
-    assert_eq!(sweep_unnamed(&server.node, &server.content, Millis(0)).await.unwrap(), 1);
+    assert_eq!(
+        sweep_unnamed(&server.node, &snapshots_in(&server.content), Millis(0)).await.unwrap(),
+        1
+    );
     assert_eq!(
         stored(server.content.list(None, 10_000).await.unwrap()),
         before,

@@ -128,7 +128,7 @@ pub fn without_layers<T: ReadTables>(
 ///
 /// - content that was recently stored or leased, because a command that refers to it may be in
 ///   flight
-/// - the objects of caches
+/// - the objects of caches and of snapshots
 /// - archive segments that other segments list
 pub fn unnamed_content<T: ReadReports>(
     tables: &T,
