@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, time::Instant};
 use tokio::sync::watch;
 
 use crate::{
-    config::options::Timing,
+    config::{options::Timing, refusal::Refusal},
     delivery::{deliver::Origin, flags::Flags},
     forwarding::Forwarding,
     host_info::HostInfo,
@@ -15,14 +15,21 @@ use crate::{
         console::Consoles, kept_output::KeptOutput, monitor::Monitor, ports_in_use::PortsInUse,
     },
     state::{
-        address_book::Addresses, data_folder::Identity, layers::Layers, layout::Layout,
-        parked::Parked, reports::Reports,
+        address_book::Addresses,
+        data_folder::Identity,
+        data_use::{DataUse, Span},
+        journal::Instance,
+        layers::Layers,
+        layout::Layout,
+        parked::Parked,
+        reports::Reports,
     },
 };
 use swell_distribution::Distributor;
 use swell_sandbox::runtime::ShimRuntime;
 use swell_session::Servers;
-use swell_wire::task::messages::AssignedTask;
+use swell_values::ids::DeploymentId;
+use swell_wire::{data::AssignedVolume, task::messages::AssignedTask};
 
 /// The shared state of one agent.
 pub(crate) struct Context {
@@ -45,6 +52,9 @@ pub(crate) struct Context {
     pub addresses: Addresses,
     /// The task runs that the current session lists for this target.
     pub assigned_tasks: watch::Sender<Vec<AssignedTask>>,
+    /// The volumes for which the current session says that this target has work.
+    pub assigned_volumes: watch::Sender<Vec<AssignedVolume>>,
+    pub data_use: DataUse,
     pub consoles: Consoles,
     pub kept_output: KeptOutput,
     pub forwarding: Arc<Forwarding>,
@@ -56,6 +66,13 @@ pub(crate) struct Context {
 impl Context {
     pub fn layout(&self) -> &Layout {
         &self.host.confinement.layout
+    }
+
+    /// Notes that `instance` starts on its data: see [`DataUse::begin_start`]. Blocking.
+    pub fn begin_start(&self, id: &DeploymentId, instance: &Instance) -> Result<Span, Refusal> {
+        let entries = instance.settings.settings.data.iter();
+        let paths = entries.map(|entry| self.layout().data(id).join(entry));
+        self.data_use.begin_start(id, paths.collect())
     }
 
     /// Returns the milliseconds since `clock`; they never run backwards.

@@ -27,6 +27,7 @@ use crate::{
         recover::load_journal,
         running,
     },
+    data,
     decide::Desired,
     delivery::{flags::Flags, ofrep},
     forwarding::Forwarding,
@@ -42,6 +43,7 @@ use crate::{
     state::{
         address_book::Addresses,
         data_folder::{self, DataFolder},
+        data_use::DataUse,
         layers::Layers,
         layout::Layout,
         parked::Parked,
@@ -112,6 +114,8 @@ impl Agent {
             flags: Arc::new(flags),
             addresses,
             assigned_tasks: watch::Sender::default(),
+            assigned_volumes: watch::Sender::default(),
+            data_use: DataUse::default(),
             consoles: Default::default(),
             kept_output: KeptOutput::open(&folder.path),
             forwarding: Arc::new(forwarding),
@@ -130,6 +134,7 @@ impl Agent {
             clock: Instant::now(),
         };
         load_holdings(&context)?;
+        data::take_over(&context)?;
         Ok(Self { context: Arc::new(context), folder, desired, flag_port })
     }
 
@@ -151,6 +156,7 @@ impl Agent {
         let _tasks_and_flags = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::join!(
                 tasks::run(Arc::clone(&context)),
+                data::run(Arc::clone(&context)),
                 context.networks.run(),
                 context.networks.follow_servers(&context.servers),
                 local_status::serve(&context),

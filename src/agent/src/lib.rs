@@ -8,6 +8,7 @@
 //! - `local_status`: answers `swell agent --status`
 //! - `session`: receives desired state from a server, and sends reports
 //! - `tasks`: commands of a release that run once
+//! - `data`: takes snapshots of data directories, and puts snapshots in their place
 //! - `converge`: takes the steps of each deployment, one after the other
 //! - `context`: the state that the session and the deployments share
 //! - `forwarding`: sends the output of instances and tasks to the systemd journal
@@ -37,6 +38,7 @@
 //! | `flags` | the feature flags, and the port and the key with which services read them |
 //! | `networks/` | the private networks and their `hosts` files, while there are any |
 //! | `tasks/ID-ATTEMPT` | the release and the shim of a task, until the servers have its result |
+//! | `volumes/NAME~ID` | while a volume has work here: where its copies are, and how far its restore or move has come |
 //! | `deleted-output` | for each service, the time of the newest output that was deleted |
 //! | `unsent/TIME-RANDOM` | output of an ended process, until the systemd journal has it |
 //! | `dropped-output` | how much output was dropped, until the systemd journal has been told |
@@ -58,11 +60,12 @@
 //! `agent::failure_recorded`, `agent::switch_recorded`, `agent::linked`, `agent::leave_recorded`,
 //! `agent::drain_recorded`, `agent::stop_asked`, `agent::cleared`, `agent::forgotten`,
 //! `agent::removed`, `agent::left`, `agent::task_prepared`, `agent::task_committed`,
-//! `agent::task_started`, `agent::task_ended`.
+//! `agent::task_started`, `agent::task_ended`. Those of volumes are listed in `data`.
 
 mod config;
 mod context;
 mod converge;
+mod data;
 mod decide;
 mod delivery;
 mod errors;

@@ -174,7 +174,7 @@ impl Hierarchies {
 #[derive(Debug, Clone)]
 pub struct Cgroup {
     path: String,
-    hierarchies: Hierarchies,
+    pub(crate) hierarchies: Hierarchies,
 }
 
 impl Cgroup {
@@ -184,7 +184,10 @@ impl Cgroup {
         Self::with_hierarchies(path, Hierarchies::detect()?)
     }
 
-    fn with_hierarchies(path: &str, hierarchies: Hierarchies) -> Result<Self, CgroupError> {
+    pub(crate) fn with_hierarchies(
+        path: &str,
+        hierarchies: Hierarchies,
+    ) -> Result<Self, CgroupError> {
         let error = || CgroupError::Path(path.to_owned());
         let relative = path.strip_prefix('/').ok_or_else(error)?;
         let parts = Path::new(relative).components().collect::<Vec<_>>();
@@ -233,7 +236,7 @@ impl Cgroup {
         self.dirs(&[V1_CONTROLLERS.as_slice(), &V1_CONTAINERS_ONLY].concat())
     }
 
-    fn dir_of(&self, controller: &'static str) -> Result<PathBuf, CgroupError> {
+    pub(crate) fn dir_of(&self, controller: &'static str) -> Result<PathBuf, CgroupError> {
         self.dirs(&[controller]).pop().ok_or(CgroupError::NoController(controller))
     }
 

@@ -5,6 +5,8 @@
 //! - `runtime`: the async API to start a shim, adopt it after a restart, stop it and wait for it
 //! - `spool`: the file that stores a command's output as frames
 //! - `cgroup`: control groups, version 1, hybrid and 2
+//! - `freeze`: freezes control groups, with a process that enforces the thaw
+//! - `live_file`: reflinks, and whether a file has writers
 //! - `egress`: the hosts that a container may reach, and the relay to them
 //! - `volume`: a file system with limits on bytes and inodes
 //! - `scratch_disk`: such a file system without a name, which vanishes with its last user
@@ -17,8 +19,10 @@
 
 pub mod cgroup;
 pub mod egress;
+pub mod freeze;
 pub mod isolation;
 pub mod layer_root;
+pub mod live_file;
 pub mod overlay;
 pub mod privileges;
 pub mod runtime;

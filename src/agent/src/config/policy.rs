@@ -34,6 +34,11 @@ const SYSTEM_FOLDERS: [&str; 11] = [
     "/usr",
 ];
 
+/// The directory, near the data of services, in which the agent copies and stages it.
+pub(crate) const WORK_FOLDER: &str = ".swell-work";
+/// The directory beside it for data that was replaced, and that no snapshot has.
+pub(crate) const REPLACED_FOLDER: &str = ".swell-replaced";
+
 /// Limits for all services on a target, and extra grants for individual pipelines.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -236,7 +241,7 @@ impl Policy {
             let path = own_data.join(folder);
             let is_inside = path.starts_with(own_data)
                 || grant.data_roots.iter().any(|root| path.starts_with(root));
-            if !is_inside || !is_plain(&path) {
+            if !is_inside || !is_plain(&path) || is_agents_own(&path) {
                 let instead = &format!("write `data = {{ state = {folder:?} }}`");
                 return refuse(
                     format!("the data directory {folder}"),
@@ -275,6 +280,10 @@ impl Policy {
         }
         Ok(())
     }
+}
+
+fn is_agents_own(path: &Path) -> bool {
+    path.iter().any(|part| part == WORK_FOLDER || part == REPLACED_FOLDER)
 }
 
 fn is_plain(path: &Path) -> bool {

@@ -17,7 +17,10 @@ use crate::{
         probe::Question,
         watch::{ProbeState, RunKey, Watch},
     },
-    state::journal::{Instance, Journal, Role},
+    state::{
+        data_use::Span,
+        journal::{Instance, Journal, Role},
+    },
 };
 use swell_sandbox::{
     runtime::{RuntimeError, ShimHandle},
@@ -86,7 +89,7 @@ impl Pipeline {
         let secrets = self.secrets.of(instance)?;
         self.check_ports(instance).await?;
         let dir = self.dir_of(instance);
-        let isolation = self.prepare(instance).await?;
+        let (isolation, _start) = self.prepare(instance).await?;
         let launch = Launch::of(
             &self.name,
             instance,
@@ -133,13 +136,15 @@ impl Pipeline {
         Ok(())
     }
 
-    async fn prepare(&self, instance: &Instance) -> Result<Isolation, Refusal> {
+    async fn prepare(&self, instance: &Instance) -> Result<(Isolation, Span), Refusal> {
         let context = self.context.clone();
         let name = self.name.clone();
         let release = self.release_dir(instance.artifact);
         let instance = instance.clone();
         let prepared = tokio::task::spawn_blocking(move || {
-            context.host.confinement.prepare(&name, release, &context.layers, &instance)
+            let start = context.begin_start(&name, &instance)?;
+            let confinement = &context.host.confinement;
+            Ok((confinement.prepare(&name, release, &context.layers, &instance)?, start))
         });
         prepared
             .await
@@ -238,6 +243,7 @@ impl Pipeline {
             service: service.clone().into(),
 
             probe_state,
+            data_use: self.context.data_use.clone(),
             clock: self.context.clock,
             probe_events: self.probe_events.clone(),
         };

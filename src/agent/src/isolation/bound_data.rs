@@ -14,7 +14,7 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
-use super::data_dirs::{self, Owner};
+use super::data_dirs::{self, FOREIGN_HINT, Owner};
 use crate::{
     config::refusal::{Blame, Refusal},
     state::data_folder::MAGIC,
@@ -28,6 +28,10 @@ use swell_wire::desired::DesiredData;
 const BINDINGS_MAX: usize = 64;
 /// Number of a directory's entries whose owners are looked at.
 const ENTRIES_MAX: usize = 100;
+
+/// Stands for the binding of a directory that a restore or a move has installed. The cluster
+/// chooses the real number only afterward.
+const INSTALLED: u64 = u64::MAX;
 
 /// Tells a directory from another one at the same path, such as the mount point below a disk. It is
 /// the time of its creation, or else its inode. Numbers of devices change with a reboot.
@@ -118,14 +122,7 @@ impl BoundData {
             return Ok(BTreeMap::new());
         }
 
-        // A disk that hangs must not hold the lock, which the other deployments need too.
-        let known = self.lock().clone();
-        let directories = inspect(wanted, known.get(wanted.deployment))?;
-        for directory in &directories {
-            check_not_shared(wanted.deployment, &directory.path, &known)?;
-            check(wanted, directory, &directories)?;
-        }
-
+        let directories = self.checked(wanted)?;
         let mut outermost = BTreeMap::new();
         let mut identities = BTreeMap::new();
         for Directory { path, .. } in directories {
@@ -137,23 +134,56 @@ impl BoundData {
             }
         }
 
-        self.remember(wanted, identities)?;
+        self.remember(wanted.deployment, wanted.data.binding, identities)?;
         Ok(outermost)
+    }
+
+    /// Checks the directories as [`Self::open`] does, and returns the real paths of those that
+    /// exist. Changes nothing.
+    pub fn find(&self, wanted: &Wanted<'_>) -> Result<BTreeMap<PathBuf, PathBuf>, Refusal> {
+        let existing = self.checked(wanted)?.into_iter().filter(|one| one.found.is_some());
+        let located = |Directory { path, .. }| {
+            let real = data_dirs::make_folder(&path, wanted.owner)?;
+            Ok((path, real))
+        };
+        existing.map(located).collect()
+    }
+
+    /// Refuses if `id` must not replace the directory at `path`, because another one uses it.
+    pub fn check_replaceable(&self, id: &DeploymentId, path: &Path) -> Result<(), Refusal> {
+        let known = self.lock().clone();
+        check_not_shared(id, path, &known)
+    }
+
+    /// Remembers that the directories at `paths` hold the data of `id` now, even if they are empty.
+    pub fn note_installed(&self, id: &DeploymentId, paths: &[PathBuf]) -> Result<(), Refusal> {
+        let identities = paths.iter().map(|path| (path.clone(), identity_at(path)));
+        self.remember(id, INSTALLED, identities.collect())
+    }
+
+    fn checked(&self, wanted: &Wanted<'_>) -> Result<Vec<Directory>, Refusal> {
+        // A disk that hangs must not hold the lock, which the other deployments need too.
+        let known = self.lock().clone();
+        let directories = inspect(wanted, known.get(wanted.deployment))?;
+        for directory in &directories {
+            check_not_shared(wanted.deployment, &directory.path, &known)?;
+            check(wanted, directory, &directories)?;
+        }
+        Ok(directories)
     }
 
     fn remember(
         &self,
-        wanted: &Wanted<'_>,
+        id: &DeploymentId,
+        binding: u64,
         identities: BTreeMap<PathBuf, Option<Identity>>,
     ) -> Result<(), Refusal> {
-        let binding = wanted.data.binding;
         let mut known = self.lock();
         let mut changed = known.clone();
         for (path, identity) in identities {
             // Another environment may have been faster.
-            check_not_shared(wanted.deployment, &path, &known)?;
-            let uses =
-                changed.entry(wanted.deployment.clone()).or_default().entry(path).or_default();
+            check_not_shared(id, &path, &known)?;
+            let uses = changed.entry(id.clone()).or_default().entry(path).or_default();
             match uses.iter_mut().find(|used| used.binding == binding) {
                 Some(used) => used.identity = identity,
                 None => uses.push(Use { binding, identity }),
@@ -217,8 +247,9 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     if directory.is_replaced(all) {
         let reason = format!("the data directory {path} is not the one that was last used");
         let hint = format!(
-            "it may be a stale copy, so mount its disk; if it has the right data, run `{} --copied`",
-            wanted.move_here
+            "it may be a stale copy, so mount its disk, or run {}; if it has the right data, pack \
+             it as a tar file and run `swell data import` with that",
+            restore_command(wanted)
         );
         return Err(Refusal { blame: Blame::MissingData, reason, hint });
     }
@@ -231,25 +262,24 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     }
 
     let was_copied = directory.is_expected && !directory.is_familiar && wanted.data.binding > 0;
-    if let Some(owner) = wanted.owner
-        && was_copied
-        && let Some(former) = found.entry_owners.iter().find(|uid| is_foreign(**uid))
-    {
+    if was_copied && found.entry_owners.iter().any(|uid| is_foreign(*uid)) {
         let reason = format!("files in the data directory {path} belong to another user");
-        return Err(Refusal {
-            blame: Blame::Target,
-            reason,
-            hint: owner.chown_hint(&directory.path, *former),
-        });
+        return Err(Refusal { blame: Blame::Target, reason, hint: FOREIGN_HINT.to_owned() });
     }
     Ok(())
+}
+
+fn restore_command(wanted: &Wanted<'_>) -> String {
+    let DeploymentId { pipeline, environment } = wanted.deployment;
+    format!("`swell data restore {pipeline} --env {environment}`")
 }
 
 /// Says how to get the data of `directory` back. It does not name the directories beside it, which
 /// may belong to other teams.
 fn lost_hint(wanted: &Wanted<'_>, directory: &Directory) -> String {
     let usual = format!(
-        "mount its disk or put the data back; to start without the data, run `{} --empty`",
+        "mount its disk, or run {}; to start without the data, run `{} --empty`",
+        restore_command(wanted),
         wanted.move_here
     );
     let is_new_here = directory.used.is_none() && directory.found.is_none();
@@ -436,6 +466,19 @@ mod tests {
         fs::rename(root.join("copy"), root.join("db")).unwrap();
         assert!(open(root, &binding(1)).unwrap_err().contains("not the one that was last used"));
         open(root, &DesiredData { existing: ["db".to_owned()].into(), ..binding(2) }).unwrap();
+    }
+
+    #[test]
+    fn installed_directory_is_accepted_under_the_next_binding_although_it_is_empty() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let restored = DesiredData { existing: ["db".to_owned()].into(), ..binding(2) };
+        fs::create_dir(root.join("db")).unwrap();
+        assert!(open(root, &restored).unwrap_err().contains("is empty"));
+
+        let id = "shop/production".parse().unwrap();
+        BoundData::load(root).unwrap().note_installed(&id, &[root.join("db")]).unwrap();
+        open(root, &restored).unwrap();
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(crate) struct Confinement {
     pub layout: Layout,
     /// The warning that applies to every instance of this target.
     pub warning: Option<InstanceWarning>,
-    data: Arc<BoundData>,
+    pub data: Arc<BoundData>,
     target: TargetName,
     /// Paths that are hidden from instances, even if they are inside a visible directory.
     hidden: Vec<PathBuf>,
@@ -179,42 +179,96 @@ impl Confinement {
             self.with_wanted(deployment, instance, None, BoundData::check_present)?;
         }
 
-        let pipeline = &deployment.pipeline;
-        let Some(ids) = &self.ids else {
-            return self.open_data(deployment, instance, None).map(|_| Isolation::Bare);
-        };
-
-        let grant = self.policy.grant_of(pipeline);
-        // Capabilities in a user namespace would not apply to the host's network.
-        let has_image_users = service.inherits.contains(&ImageSetting::User)
-            && service.user.is_none()
-            && (service.is_private() || grant.capabilities.is_empty());
-        let (account, owner) = match &service.user {
-            Some(name) => (Account::Named(name.clone()), named_user(name)?),
-            None => {
-                let id = self.claim_id(ids, deployment, service).map_err(|error| {
-                    let reason = format!(
-                        "failed to claim a user id for {deployment} in {}: {error}",
-                        ids.folder.display()
-                    );
-                    Refusal::new(
-                        reason,
-                        "check that directory, and `policy.ids` in the agent's file",
-                    )
-                })?;
-                (
-                    Account::Dynamic { name: format!("swell-{pipeline}"), id },
-                    Owner { uid: id.into(), gid: id.into(), has_image_users },
-                )
-            }
-        };
-
-        let writable = self.open_data(deployment, instance, Some(owner))?;
-        let mounts = self.mounts(deployment, service, &writable);
-        if has_image_users && !writable.is_empty() {
+        let user = self.user_of(deployment, service)?;
+        let owner = user.as_ref().map(|(_, owner)| *owner);
+        let writable = self.with_wanted(deployment, instance, owner, BoundData::open)?;
+        if owner.is_some_and(|owner| owner.has_image_users) && !writable.is_empty() {
             close_to_others(&self.layout.data(deployment))?;
         }
-        Ok(Isolation::Process(ProcessSpec {
+        Ok(self.isolate(deployment, release, layers, instance, user, writable))
+    }
+
+    /// Like [`Self::prepare`], with other directories in the place of the data. `writable` has the
+    /// real path for each outermost data directory.
+    pub fn prepare_on(
+        &self,
+        deployment: &DeploymentId,
+        release: PathBuf,
+        layers: &Layers,
+        instance: &Instance,
+        writable: BTreeMap<PathBuf, PathBuf>,
+    ) -> Result<Isolation, Refusal> {
+        let service = &instance.settings.settings;
+        self.admit(deployment, &instance.service, service)?;
+        let user = self.user_of(deployment, service)?;
+        Ok(self.isolate(deployment, release, layers, instance, user, writable))
+    }
+
+    /// The owner of the data of `instance`, if the policy admits it. Claims the user id. None if
+    /// instances run as the agent's user.
+    pub fn data_owner(
+        &self,
+        deployment: &DeploymentId,
+        instance: &Instance,
+    ) -> Result<Option<Owner>, Refusal> {
+        let service = &instance.settings.settings;
+        self.admit(deployment, &instance.service, service)?;
+        Ok(self.user_of(deployment, service)?.map(|(_, owner)| owner))
+    }
+
+    /// The real paths of the data directories of `instance` that exist. Refuses as a start would,
+    /// but creates no directory.
+    pub fn find_data(
+        &self,
+        deployment: &DeploymentId,
+        instance: &Instance,
+    ) -> Result<BTreeMap<PathBuf, PathBuf>, Refusal> {
+        self.admit(deployment, &instance.service, &instance.settings.settings)?;
+        self.with_wanted(deployment, instance, None, BoundData::check_present)?;
+        let owner = self.data_owner(deployment, instance)?;
+        self.with_wanted(deployment, instance, owner, BoundData::find)
+    }
+
+    /// The user as whom `service` runs. None if instances are not isolated.
+    fn user_of(
+        &self,
+        deployment: &DeploymentId,
+        service: &Service,
+    ) -> Result<Option<(Account, Owner)>, Refusal> {
+        let Some(ids) = &self.ids else { return Ok(None) };
+        if let Some(name) = &service.user {
+            return Ok(Some((Account::Named(name.clone()), named_user(name)?)));
+        }
+
+        let id = self.claim_id(ids, deployment, service).map_err(|error| {
+            let folder = ids.folder.display();
+            let reason = format!("failed to claim a user id for {deployment} in {folder}: {error}");
+            Refusal::new(reason, "check that directory, and `policy.ids` in the agent's file")
+        })?;
+        let pipeline = &deployment.pipeline;
+        // Capabilities in a user namespace would not apply to the host's network.
+        let has_image_users = service.inherits.contains(&ImageSetting::User)
+            && (service.is_private() || self.policy.grant_of(pipeline).capabilities.is_empty());
+        Ok(Some((
+            Account::Dynamic { name: format!("swell-{pipeline}"), id },
+            Owner { uid: id.into(), gid: id.into(), has_image_users },
+        )))
+    }
+
+    fn isolate(
+        &self,
+        deployment: &DeploymentId,
+        release: PathBuf,
+        layers: &Layers,
+        instance: &Instance,
+        user: Option<(Account, Owner)>,
+        writable: BTreeMap<PathBuf, PathBuf>,
+    ) -> Isolation {
+        let Some((account, Owner { has_image_users, .. })) = user else { return Isolation::Bare };
+        let service = &instance.settings.settings;
+        let grant = self.policy.grant_of(&deployment.pipeline);
+        let mounts = self.mounts(deployment, service, &writable);
+        Isolation::Process(ProcessSpec {
             account,
             groups: grant.groups,
             capabilities: grant.capabilities,
@@ -234,7 +288,7 @@ impl Confinement {
             layer_bytes: service.limits.disk.unwrap_or(LAYER_SIZE).0.min(self.policy.disk_max.0),
             layer_ledger: Some(self.layout.data_dir.join(LAYER_LEDGER_FILE)),
             network: None,
-        }))
+        })
     }
 
     /// The real path of the data at each of the service's mounts. `outermost` has the real paths of
@@ -303,16 +357,6 @@ impl Confinement {
     /// Whether this agent has never opened a data directory.
     pub fn never_had_data(&self) -> bool {
         self.data.is_blank()
-    }
-
-    /// Finds or creates the data directories of `instance`: see [`BoundData::open`].
-    fn open_data(
-        &self,
-        id: &DeploymentId,
-        instance: &Instance,
-        owner: Option<Owner>,
-    ) -> Result<BTreeMap<PathBuf, PathBuf>, Refusal> {
-        self.with_wanted(id, instance, owner, BoundData::open)
     }
 
     /// Calls `act` with the data that `instance` is about to open.

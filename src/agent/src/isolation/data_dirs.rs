@@ -18,18 +18,22 @@ use std::{
 use nix::{
     dir::Dir,
     errno::Errno,
-    fcntl::{AtFlags, OFlag, open, openat, readlinkat, renameat},
+    fcntl::{AtFlags, OFlag, open, openat, readlink, readlinkat, renameat},
     sys::stat::{Mode, SFlag, fchmod, fstat, fstatat, mkdirat},
     unistd::{Gid, Uid, UnlinkatFlags, User, fchown, geteuid, unlinkat},
 };
 
-use crate::config::refusal::{Blame, Refusal};
+use crate::config::refusal::Refusal;
 use swell_sandbox::shim::IMAGE_IDS;
 
 /// Maximum number of symlinks followed in one path, as in the kernel (path_resolution(7)).
 const LINKS_MAX: u32 = 40;
 /// Maximum retries for one path component that another agent creates or removes concurrently.
 const TRIES_MAX: u32 = 8;
+
+/// The way out for files of another user.
+pub(super) const FOREIGN_HINT: &str = "if it is this service's data, pack it as a tar file and run \
+                                       `swell data import` with that, which sets the owners";
 
 /// The user and group that own a directory.
 #[derive(Debug, Clone, Copy)]
@@ -45,15 +49,6 @@ impl Owner {
     pub fn includes(self, uid: u32) -> bool {
         self.uid.as_raw() == uid || self.has_image_users && IMAGE_IDS.contains(&uid)
     }
-
-    /// Tells a person how to give the files of `former` in `folder` to this owner, whose name only
-    /// its instances may know.
-    pub fn chown_hint(self, folder: &Path, former: u32) -> String {
-        let Self { uid, gid, has_image_users } = self;
-        let only = if has_image_users { format!(" --from={former}") } else { String::new() };
-        let folder = folder.display().to_string().replace('\'', r"'\''");
-        format!("if it is this service's data, run `chown -R{only} {uid}:{gid} '{folder}/'` there")
-    }
 }
 
 /// Creates the absolute path `folder` if it is missing, and makes `user` the owner of the new
@@ -63,29 +58,33 @@ impl Owner {
 /// When the path contains a symlink that belongs to neither root nor the agent, when the directory
 /// exists with another owner, or when a file system call fails.
 pub(crate) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf, Refusal> {
-    let found = find_or_make(folder, user);
-    let chown_hint = move |former| user.map(|user| user.chown_hint(folder, former));
-    let folder = folder.display();
-    let hint = "check the directory named in the service's `data`";
-    let failed = |reason: String| Refusal {
-        blame: Blame::Release,
-        reason: format!("failed to prepare the data directory {folder}: {reason}"),
-        hint: hint.to_owned(),
-    };
+    walk(folder, Missing::Make(user)).map_err(|error| refusal(folder, error))
+}
 
-    match found {
-        Ok(found) => std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))
-            .map_err(|error| failed(error.to_string())),
-        Err(DataDirError::Taken { owner, user }) => Err(Refusal {
-            blame: Blame::Release,
-            reason: format!(
-                "the data directory {folder} belongs to {}, not to {user}",
-                name_of(owner)
-            ),
-            hint: chown_hint(owner).unwrap_or_default(),
-        }),
-        Err(error) => Err(failed(error.to_string())),
+/// The real path that [`make_folder`] would return. Creates nothing, and accepts any owner.
+pub(crate) fn locate(folder: &Path) -> Result<PathBuf, Refusal> {
+    walk(folder, Missing::Keep).map_err(|error| refusal(folder, error))
+}
+
+fn refusal(folder: &Path, error: DataDirError) -> Refusal {
+    let folder = folder.display();
+    match error {
+        DataDirError::Taken { owner, user } => Refusal::new(
+            format!("the data directory {folder} belongs to {}, not to {user}", name_of(owner)),
+            FOREIGN_HINT,
+        ),
+        error => Refusal::new(
+            format!("failed to prepare the data directory {folder}: {error}"),
+            "check the directory named in the service's `data`",
+        ),
     }
+}
+
+/// What happens to the part of a path that does not exist.
+#[derive(Clone, Copy)]
+enum Missing {
+    Make(Option<Owner>),
+    Keep,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -114,7 +113,7 @@ fn root() -> Result<OwnedFd, DataDirError> {
         .map_err(system("opening", OsStr::new("/")))
 }
 
-fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirError> {
+fn walk(path: &Path, missing: Missing) -> Result<PathBuf, DataDirError> {
     let mut ahead = VecDeque::from(steps(path));
     let mut at = root()?;
     let mut links = 0;
@@ -130,6 +129,13 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
         match openat(&at, name.as_os_str(), flags, Mode::empty()) {
             Ok(next) => (at, tries) = (next, 0),
             Err(Errno::ENOENT) if tries < TRIES_MAX => {
+                let Missing::Make(user) = missing else {
+                    return Ok(real_path(&at)?
+                        .join(name)
+                        .join(PathBuf::from_iter(ahead))
+                        .components()
+                        .collect());
+                };
                 tries += 1;
                 match user {
                     Some(user) if ahead.is_empty() => make_for(&at, &name, user)?,
@@ -160,15 +166,21 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
         }
     }
 
-    let Some(user) = user else { return Ok(at) };
+    let Missing::Make(Some(user)) = missing else { return real_path(&at) };
     let owner = fstat(&at).map_err(system("looking at", path.as_os_str()))?.st_uid;
     if user.includes(owner) {
-        return Ok(at);
+        return real_path(&at);
     }
     Err(DataDirError::Taken { owner, user: name_of(user.uid.as_raw()) })
 }
 
-fn is_trusted(uid: u32) -> bool {
+fn real_path(folder: &OwnedFd) -> Result<PathBuf, DataDirError> {
+    let link = OsString::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
+    readlink(link.as_os_str()).map(PathBuf::from).map_err(system("reading link", &link))
+}
+
+/// Whether the user `uid` is root or the agent's own.
+pub(crate) fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == geteuid().as_raw()
 }
 
@@ -311,8 +323,7 @@ mod tests {
             format!("the data directory {} belongs to root, not to nobody", folder.display())
         );
 
-        let command = format!("`chown -R {nobody}:{nobody} '{}/'`", folder.display());
-        assert!(refusal.hint.contains(&command), "{}", refusal.hint);
+        assert!(refusal.hint.contains("`swell data import`"), "{}", refusal.hint);
         assert_eq!(owner(&folder), 0);
         fs::write(root.path().join("file"), "").unwrap();
         let refusal = make_folder(&root.path().join("file/x"), Some(user(nobody))).unwrap_err();

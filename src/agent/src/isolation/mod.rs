@@ -9,6 +9,6 @@
 
 mod bound_data;
 pub(crate) mod confinement;
-mod data_dirs;
+pub(crate) mod data_dirs;
 pub(crate) mod exclusive;
 mod id_claims;

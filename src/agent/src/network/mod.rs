@@ -28,9 +28,9 @@ mod rules;
 mod tools;
 mod transit;
 
-pub use self::{firewall::check_private_networks, reconciler::remove_private_networks};
 pub(crate) use self::{
     closed::ClosedNetwork,
     loopback::lead_to_loopback,
     networks::{Networks, Starting},
 };
+pub use self::{firewall::check_private_networks, reconciler::remove_private_networks};

@@ -14,7 +14,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{listeners, probe::Question, warnings};
-use crate::{decide::UNHEALTHY_AFTER_FAILURES, network::lead_to_loopback};
+use crate::{
+    decide::UNHEALTHY_AFTER_FAILURES, network::lead_to_loopback, state::data_use::DataUse,
+};
 use swell_pipeline_file::Service;
 use swell_records::fleet::observation::InstanceWarning;
 use swell_sandbox::{
@@ -112,6 +114,7 @@ pub(crate) struct Watch {
     pub private_port: Option<u16>,
     pub service: Arc<Service>,
     pub probe_state: ProbeState,
+    pub data_use: DataUse,
     /// The instant from which this agent counts monotonic milliseconds.
     pub clock: Instant,
     pub probe_events: mpsc::Sender<(RunKey, ProbeEvent)>,
@@ -218,6 +221,11 @@ impl Watch {
                 Some(pid) => Err(format!("its process {pid} was stopped by a signal")),
                 None => self.question.ask(self.service.probe_timeout().as_duration()).await,
             };
+            if result.is_err() && self.data_use.was_paused(self.handle.dir(), began) {
+                // A snapshot froze the instance, so the failure says nothing about it.
+                sleep(EAGER_INTERVAL).await;
+                continue;
+            }
             if result.is_err() && !has_tried_loopback && self.reach_loopback().await {
                 has_tried_loopback = true;
                 continue;

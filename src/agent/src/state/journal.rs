@@ -151,6 +151,32 @@ impl Attempt {
 }
 
 impl Instance {
+    /// Describes a command that no journal records, such as a task, so that it is launched and
+    /// confined like `service`.
+    pub fn unrecorded(
+        release: &DesiredRelease,
+        service: &ServiceName,
+        settings: &DesiredService,
+        run: u64,
+    ) -> Self {
+        Self {
+            id: 0,
+            run,
+            service: service.clone(),
+            release: release.release.clone(),
+            environment: release.environment.clone(),
+            artifact: release.artifact,
+            settings: settings.clone(),
+            ports: BTreeMap::new(),
+            role: Role::New,
+            departure: Departure::Confirmed,
+            served: false,
+            restarts: 0,
+            is_outdated: false,
+            has_run: false,
+        }
+    }
+
     /// The number under which the program knows its port `name`. In a private network, this can
     /// differ from the target's port.
     pub fn listening_port(&self, name: &PortName) -> Option<u16> {

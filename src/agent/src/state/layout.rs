@@ -154,6 +154,6 @@ impl Layout {
 }
 
 /// No name contains `~`, and it needs no quoting in a URL or a shell.
-pub(super) fn full_name(id: &DeploymentId) -> String {
+pub(crate) fn full_name(id: &DeploymentId) -> String {
     format!("{}~{}", id.pipeline, id.environment)
 }

@@ -3,6 +3,7 @@
 //!
 //! - `data_folder`: the data directory's lock, the agent's identity, and the last desired state
 //! - `address_book`: the names of accessories and services, and the addresses of other machines
+//! - `data_use`: keeps starts and probes in step with the jobs on their data
 //! - `layout`: the paths of each deployment
 //! - `journal`: the durable state of one deployment
 //! - `attempt_key`: identifies a task attempt, and names its directory
@@ -15,6 +16,7 @@ pub(crate) mod address_book;
 pub(crate) mod attempt_key;
 pub(crate) mod ballast;
 pub(crate) mod data_folder;
+pub(crate) mod data_use;
 pub(crate) mod journal;
 pub(crate) mod layers;
 pub(crate) mod layout;

@@ -6,7 +6,7 @@
 //! shim, or reports that the result is unknown (invariant 13).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs, io,
     os::unix::fs::{DirBuilderExt as _, symlink},
     path::{Path, PathBuf},
@@ -15,21 +15,21 @@ use std::{
 };
 
 use nix::sys::stat::Mode;
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::client::{Refused, call};
 use crate::{
     config::refusal::Refusal,
     context::Context,
-    delivery::{deliver::deliver, secrets::for_shim},
+    delivery::{
+        calls::{Refused, call},
+        deliver::deliver,
+        secrets::for_shim,
+    },
     network::Starting,
     processes::{console::Console, launch::Launch},
-    state::{
-        attempt_key::AttemptKey,
-        journal::{Departure, Instance, Role},
-        layers,
-    },
+    state::{attempt_key::AttemptKey, data_use::Span, journal::Instance, layers},
 };
 use swell_records::task::{Input, TaskExit};
 use swell_sandbox::{
@@ -70,7 +70,7 @@ impl Attempt {
             crash::point("agent::task_ended");
             tracing::info!(task = %self.key.task, %exit, "task ended");
             let report = TaskReport { exit, output: self.console.output.borrow().clone() };
-            call::<()>(&self.context, self.key, "end", &report).await.ok();
+            self.call::<()>("end", &report).await.ok();
         }
 
         self.context.consoles.close(self.key);
@@ -139,7 +139,7 @@ impl Attempt {
             prepared = self.prepare(&spec) => prepared,
             () = self.until_unwanted(false) => return None,
         };
-        let (shim_spec, secrets, _network) = match prepared {
+        let (shim_spec, secrets, _network, start) = match prepared {
             Ok(prepared) => prepared,
             Err(Refusal { reason, hint, .. }) => {
                 return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
@@ -150,7 +150,7 @@ impl Attempt {
         // answer has the same number and succeeds, while a second worker for the same attempt is
         // refused.
         crash::point("agent::task_prepared");
-        if call::<()>(&self.context, self.key, "start", &fastrand::u64(..)).await.is_err() {
+        if self.call::<()>("start", &fastrand::u64(..)).await.is_err() {
             // The start may have been applied, its answer lost, and the attempt canceled before the
             // retry.
             return Some(TaskExit::NotStarted(
@@ -160,6 +160,7 @@ impl Attempt {
 
         crash::point("agent::task_committed");
         let handle = self.context.runtime.start_with_secrets(&shim, &shim_spec, &secrets).await;
+        drop(start);
         crash::point("agent::task_started");
         let handle =
             handle.inspect_err(|error| tracing::error!(task = %self.key.task, error = chain(error), "failed to start a task"));
@@ -168,7 +169,16 @@ impl Attempt {
 
     /// Fetches the attempt's specification from the latest state. Refused if the attempt is over.
     async fn spec(&self) -> Result<TaskSpec, Refused> {
-        call(&self.context, self.key, "spec", &()).await
+        self.call("spec", &()).await
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        step: &str,
+        body: &impl Serialize,
+    ) -> Result<T, Refused> {
+        let AttemptKey { task, attempt } = self.key;
+        call(&self.context.servers, &format!("tasks/{task}/{attempt}/{step}"), body).await
     }
 
     /// Waits until the attempt must stop. The session's task list is only a hint, because its
@@ -193,7 +203,10 @@ impl Attempt {
         }
     }
 
-    async fn prepare(&self, spec: &TaskSpec) -> Result<(ShimSpec, ShimSecrets, Starting), Refusal> {
+    async fn prepare(
+        &self,
+        spec: &TaskSpec,
+    ) -> Result<(ShimSpec, ShimSecrets, Starting, Span), Refusal> {
         let context = &self.context;
         let release = &spec.release;
         if spec.is_manual && !context.host.confinement.policy.allow_run {
@@ -206,16 +219,17 @@ impl Attempt {
         let files = self.folder.join("release");
         self.fetch_release(release, &files).await?;
 
-        let values = call::<AttemptSecrets>(context, self.key, "secrets", &()).await;
+        let values = self.call::<AttemptSecrets>("secrets", &()).await;
         let values = values.map_err(|refused| {
             Refusal::new(refused.detail, "`swell secret ls` shows the scope of each secret")
         })?;
         let secrets = for_shim(&instance, Some(&values))?;
         let context = Arc::clone(context);
-        let shim = run_blocking(move || {
+        let (shim, start) = run_blocking(move || {
+            let start = context.begin_start(&id, &instance)?;
             let isolation =
                 context.host.confinement.prepare(&id, files.clone(), &context.layers, &instance)?;
-            Ok(Launch::of(&id, &instance, &files, &context.host)?.spec(isolation))
+            Ok((Launch::of(&id, &instance, &files, &context.host)?.spec(isolation), start))
         })
         .await?;
 
@@ -233,7 +247,7 @@ impl Attempt {
         if !spec.is_manual {
             self.context.forwarding.follow(&shim_dir, &instance).await;
         }
-        Ok((shim, secrets, network))
+        Ok((shim, secrets, network, start))
     }
 
     /// Describes the task as an instance, so that it is launched and confined like a service.
@@ -242,22 +256,7 @@ impl Attempt {
             .services
             .first_key_value()
             .ok_or_else(|| Refusal::new("the task has no command", "report this defect"))?;
-        Ok(Instance {
-            id: 0,
-            run: self.key.task.0,
-            service: service.clone(),
-            release: release.release.clone(),
-            environment: release.environment.clone(),
-            artifact: release.artifact,
-            settings: settings.clone(),
-            ports: BTreeMap::new(),
-            role: Role::New,
-            departure: Departure::Confirmed,
-            served: false,
-            restarts: 0,
-            is_outdated: false,
-            has_run: false,
-        })
+        Ok(Instance::unrecorded(release, service, settings, self.key.task.0))
     }
 
     /// Creates the attempt's directory, and puts the release at `files`.

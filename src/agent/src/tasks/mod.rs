@@ -2,10 +2,8 @@
 //! a directory on disk.
 //!
 //! - `attempt`: runs one attempt, from preparing its files to reporting its result
-//! - `client`: an attempt's requests to the servers
 
 mod attempt;
-mod client;
 
 use std::{collections::BTreeSet, sync::Arc};
 
