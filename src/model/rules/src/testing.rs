@@ -83,6 +83,8 @@ pub struct World {
     pub applied: Vec<Applied>,
     /// How many records the last command read.
     pub reads: usize,
+    /// Whether the snapshots that a deploy waits for are taken at once.
+    pub takes_snapshots: bool,
 }
 
 impl World {
@@ -95,6 +97,7 @@ impl World {
             wall_offset: 0,
             applied: Vec::new(),
             reads: 0,
+            takes_snapshots: true,
         };
         world.ok(ClusterAction::BeginEpoch { epoch: swell_values::ids::Epoch(1), server: 1 });
         world
@@ -244,6 +247,7 @@ impl World {
 
     /// Lets the leader plan and begin a rollout, unless the rollout is blocked.
     pub fn begin(&mut self, id: RolloutId) {
+        self.guard(id);
         let rollout = self.rollout(id);
         let seen = Conditions::from_state(&self.tables, &rollout, rollout.elapsed).unwrap();
         let waits_for = next(&self.tables, &rollout, &seen).unwrap().waits_for;

@@ -72,17 +72,17 @@ impl Asleep {
 
     /// Forgets all sleeping rollouts, since a new leader decides on each of them again.
     pub fn clear(&mut self) {
-        *self = Self::default();
+        self.rollouts.clear();
     }
 }
 
 /// Whether the actor decides again after a moment, because it waits for something that no change
 /// of its own inputs announces.
 fn is_polled(decision: &Next) -> bool {
-    use BlockReason::{Accessory, Planning, Promotion};
+    use BlockReason::{Accessory, Planning, Promotion, Snapshot};
     matches!(
         decision.waits_for,
-        Some(WaitReason::Blocked(Planning | Accessory { .. } | Promotion(_)))
+        Some(WaitReason::Blocked(Planning | Accessory { .. } | Promotion(_) | Snapshot { .. }))
     )
 }
 

@@ -30,7 +30,6 @@ const NOT_SIMULATED: &[(&str, &[&str])] = &[
             "Fleet.RemoveRunner",
         ],
     ),
-    ("they need a directory or a bucket", &["Destination"]),
     (
         "they need the content store",
         &["Archive", "Artifact.Abandon", "Artifact.RecordLevel", "Cluster.ArchiveEvents"],

@@ -6,16 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use swell_records::{
     change::Change,
     command::Action,
+    event::DataKey,
     event::EventKind,
     placement::{DataMove, MovedData, PlacementAction},
     release::{Release, release_key},
     restore::{Consent, MigrationChoice, Restore},
     rollout::{Deployment, RolloutAction},
     tables::{MemoryTables, key},
+    task::TaskHistory,
     task::{Decision, TaskAction, TaskRun, TaskState},
 };
 use swell_rules::context::Applied;
 use swell_values::ids::{BuildId, DeploymentId, EnvironmentName, PipelineName, ReleaseId, TaskId};
+use swell_values::testing::name;
 
 use crate::{agent::Agent, state};
 
@@ -63,6 +66,7 @@ impl Ledger {
             Action::Placement(PlacementAction::Move(request)) => {
                 self.moved(tables, agents, request, applied);
             }
+            Action::Data(action) => self.transferred(tables, agents, action.deployment(), applied),
             Action::Task(TaskAction::Resolve { id, decision: Decision::Retry, .. }) => {
                 let run: &TaskRun = tables.find(&key(id.0)).unwrap();
                 self.starts(tables, &run.environment, &run.release).retries += 1;
@@ -87,6 +91,35 @@ impl Ledger {
             {
                 self.starts(tables, &run.environment, &run.release).failed.insert(run.id);
             }
+        }
+    }
+
+    /// Notes the new home if a transfer has put its copy in charge. A restore may undo migrations.
+    fn transferred(
+        &mut self,
+        tables: &MemoryTables,
+        agents: &mut [Agent],
+        id: &DeploymentId,
+        applied: &Applied,
+    ) {
+        let mut events = applied.events.iter();
+        let Some(moved) = events.find(|it| it.kind == EventKind::EnvironmentDataMoved) else {
+            return;
+        };
+        let request = DataMove {
+            deployment: id.clone(),
+            service: name(&moved.data[&DataKey::Service]),
+            from: None,
+            to: name(moved.to.as_ref().unwrap()),
+            data: MovedData::Copied,
+            why: None,
+        };
+        self.moved(tables, agents, &request, applied);
+
+        let owner = id.owner();
+        let history = TaskHistory::load(tables, &owner.pipeline, &owner.environment).unwrap();
+        for undone in history.migrations.iter().filter(|migration| migration.is_undone) {
+            self.migrations.entry((owner.clone(), undone.build)).or_default().retries += 1;
         }
     }
 

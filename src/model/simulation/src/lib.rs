@@ -31,6 +31,8 @@
 //! | 20 desired states arrive | `history/fleet` | `ReleaseSize`, `SeparateFrames` | |
 //! | 21 the way back | `history/exercises` | `WayBack` | |
 //! | 22 remedies lead on | `history/operator` | `RestoredDataFound` | |
+//! | 23 the newest snapshot stays | `invariants/data` | `NewestSnapshotKept` | |
+//! | 24 one whole copy is in charge | `history/data`, `invariants/data` | `TransferAwaitsStop` | |
 //! | one order, one budget | `invariants/order` | | |
 //! | drains without an outage | `history/exercises` | `Handover` | |
 //! | accessories come first, and stay | `invariants/services` | `AccessoriesFirst` | |

@@ -142,6 +142,8 @@ impl Plant {
         Plant::Removed(Check::SeparateFrames),
         Plant::Removed(Check::WayBack),
         Plant::Removed(Check::RestoredDataFound),
+        Plant::Removed(Check::NewestSnapshotKept),
+        Plant::Removed(Check::TransferAwaitsStop),
     ];
 
     /// The features without which the bug cannot show.
@@ -154,6 +156,9 @@ impl Plant {
                 &[Feature::Accessory]
             }
             Plant::Removed(Check::ReleaseSize | Check::SeparateFrames) => &[Feature::LargeReleases],
+            Plant::Removed(Check::NewestSnapshotKept | Check::TransferAwaitsStop) => {
+                &[Feature::Data]
+            }
             Plant::Removed(Check::WayBack) => &[Feature::Secrets],
             Plant::Removed(Check::RestoredDataFound) => &[Feature::Accessory, Feature::Restore],
             _ => &[],
@@ -211,6 +216,8 @@ impl Plant {
             }
             Plant::Removed(Check::ReleaseSize | Check::SeparateFrames) => "20:",
             Plant::Removed(Check::WayBack) => "21:",
+            Plant::Removed(Check::NewestSnapshotKept) => "23:",
+            Plant::Removed(Check::TransferAwaitsStop) => "24:",
             Plant::Removed(Check::RestoredDataFound) => "22: a remedy starts",
             Plant::Removed(Check::Handover) => "drain:",
             Plant::Removed(Check::AccessoriesFirst) => "accessories:",

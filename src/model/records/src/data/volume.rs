@@ -52,8 +52,9 @@ pub struct Volume {
     pub failure: Option<Failure>,
     /// Why PostgreSQL's WAL is not being saved. The next piece that arrives clears it.
     pub wal_failure: Option<Failure>,
-    /// The snapshot that the latest deploy has asked for.
-    pub guard: Option<Guard>,
+    /// The snapshots that the latest deploys have asked for, oldest first. An accessory's deploy
+    /// and its application's may both wait.
+    pub guards: Vec<Guard>,
     /// The running restore or move, or else the most recent one.
     pub transfer: Option<Transfer>,
     /// Targets that a move has left after a final snapshot. Their files hold nothing else.
@@ -109,7 +110,7 @@ impl Volume {
             basis: Basis::default(),
             failure: None,
             wal_failure: None,
-            guard: None,
+            guards: Vec::new(),
             transfer: None,
             left_behind: RoaringBitmap::new(),
             revision: 0,
@@ -204,10 +205,17 @@ impl Volume {
         self.failure = None;
     }
 
-    /// Ends the wait of the deploy that has asked for a snapshot, if one waits.
-    pub fn settle_guard(&mut self, state: GuardState, at: Timestamp) {
-        if let Some(guard) = self.guard.as_mut().filter(|it| it.state == GuardState::Wanted) {
-            *guard = Guard { state, at, ..*guard };
+    /// The deploys that wait for a snapshot.
+    pub fn wanted_guards(&self) -> impl Iterator<Item = &Guard> {
+        self.guards.iter().filter(|guard| guard.state == GuardState::Wanted)
+    }
+
+    /// Ends the wait of the deploys that asked for a snapshot no later than `asked`.
+    pub fn settle_guards(&mut self, asked: Timestamp, state: GuardState, at: Timestamp) {
+        for guard in &mut self.guards {
+            if guard.state == GuardState::Wanted && guard.at <= asked {
+                *guard = Guard { state, at, ..*guard };
+            }
         }
     }
 

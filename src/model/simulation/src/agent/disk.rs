@@ -9,6 +9,10 @@ use swell_wire::desired::DesiredData;
 pub struct Directory {
     /// Whether the directory exists. A service fills it as soon as it starts.
     pub has_rows: bool,
+    /// Stands for the content. It grows whenever an instance opens the directory.
+    pub rows: u64,
+    /// The rows that a transfer has staged beside the directory.
+    pub staged: Option<u64>,
     /// The bindings under which the agent has opened the directory.
     used: BTreeSet<u64>,
     /// Whether the agent has opened the directory since the history last looked.
@@ -28,7 +32,16 @@ impl Directory {
 
         self.was_opened = true;
         self.has_rows = true;
+        self.rows += 1;
         self.used.insert(binding.binding);
+        true
+    }
+
+    /// Puts the staged rows in place. Returns whether there are any. Safe to repeat.
+    pub fn install(&mut self) -> bool {
+        let Some(rows) = self.staged else { return false };
+        self.rows = rows;
+        self.has_rows = true;
         true
     }
 
@@ -38,6 +51,6 @@ impl Directory {
 
     /// The directory on a new machine, to which a person has copied it.
     pub fn copied(&self) -> Self {
-        Self { has_rows: self.has_rows, ..Self::default() }
+        Self { has_rows: self.has_rows, rows: self.rows, ..Self::default() }
     }
 }

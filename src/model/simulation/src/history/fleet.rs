@@ -43,6 +43,7 @@ impl History {
             self.follow(agent)?;
             self.work(agent)?;
             self.run_tasks(agent)?;
+            self.run_jobs(agent)?;
             self.hand_over(agent);
         }
 

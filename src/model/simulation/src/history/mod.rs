@@ -4,6 +4,7 @@
 mod builds;
 mod changes;
 mod clocks;
+mod data;
 mod exercises;
 mod faults;
 mod files;
@@ -35,6 +36,7 @@ use std::{
 use swell_records::{
     change::Change,
     command::{Action, Command},
+    event::EventKind,
     rollout::{Rollout, WaitReason},
 };
 use swell_rules::{context::Applied, rollout::StageClock, testing::World, workload::reconcile};
@@ -142,6 +144,8 @@ pub struct History {
     /// Whether a service with data may have more than one instance.
     data_grows: bool,
     migrations_are_idempotent: bool,
+    /// Whether every job of an agent fails, although the faults have stopped.
+    snapshots_fail: bool,
 }
 
 impl History {
@@ -207,6 +211,7 @@ impl History {
     fn use_feature(&mut self, feature: Feature) -> Step {
         match feature {
             Feature::Placement => self.change_placement(),
+            Feature::Data | Feature::Accessory if self.random.chance(50) => self.manage_data(),
             Feature::Data => self.move_data(),
             Feature::Accessory => self.change_accessory(),
             Feature::Migrations => self.resolve_task(),
@@ -296,6 +301,9 @@ impl History {
             return;
         }
         self.ledger.applied(&self.world.tables, &mut self.agents, &command.action, applied);
+        if applied.events.iter().any(|event| event.kind == EventKind::DataTransferDone) {
+            self.note("data transfer done");
+        }
         for change in &applied.changes {
             if let Change::Release(release) = change
                 && self.is_settling

@@ -13,7 +13,7 @@ use swell_records::{
     placement::{MovedData, PlacementAction},
     protection::{Protection, ProtectionAction},
     rejection::{Rejection, RuleError},
-    remedy::{Manage, Remedy, Repeat, Step as Outside},
+    remedy::{DataRemedy, Manage, Remedy, Repeat, Step as Outside},
     restore::Consent,
     rollout::{Deployment, RolloutAction},
     tables::key,
@@ -234,6 +234,11 @@ impl History {
                     *to = self.spare_member(deployment);
                 }
             }
+            Remedy::Data(DataRemedy::Restore { volume, to } | DataRemedy::Move { volume, to })
+                if to.is_none() =>
+            {
+                *to = self.spare_member(&volume.key.deployment);
+            }
             Remedy::Manage(Manage::UncordonSomeTarget) => {
                 let mut targets = state::targets(&self.world.tables).into_iter();
                 let cordoned = targets.find(|target| target.cordoned.is_some())?;
@@ -251,7 +256,7 @@ impl History {
         agents.any(|agent| !agent.is_gone && agent.has_rows(deployment))
     }
 
-    fn spare_member(&self, deployment: &DeploymentId) -> Option<TargetName> {
+    pub(super) fn spare_member(&self, deployment: &DeploymentId) -> Option<TargetName> {
         let mut members = self.members(&deployment.environment) - self.cordoned();
         for data in
             Deployment::load(&self.world.tables, deployment).unwrap().placement.data.values()
@@ -440,7 +445,10 @@ fn steps_allowed(followed: &[Remedy]) -> usize {
     let mut targets = BTreeSet::new();
     for remedy in followed {
         match remedy {
-            Remedy::MoveData { to, .. } => targets.extend(to),
+            Remedy::MoveData { to, .. }
+            | Remedy::Data(DataRemedy::Restore { to, .. } | DataRemedy::Move { to, .. }) => {
+                targets.extend(to)
+            }
             Remedy::Step(Outside::RepairTarget(target)) => targets.extend([target]),
             _ => {}
         }

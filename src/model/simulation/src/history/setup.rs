@@ -214,6 +214,7 @@ impl History {
                 None => seed % 11 < if features.count() > 0 { 9 } else { 5 },
             },
             data_grows: seed % 13 < 4,
+            snapshots_fail: false,
             migrations_are_idempotent: seed % 17 < 4,
             features,
             world,

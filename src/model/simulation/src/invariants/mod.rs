@@ -7,6 +7,7 @@
 
 mod availability;
 mod builds;
+mod data;
 mod fleet;
 mod order;
 mod outcomes;
@@ -23,6 +24,7 @@ use roaring::RoaringBitmap;
 use swell_analysis::Weight;
 use swell_records::{
     command::{Action, Command},
+    data::VolumeId,
     fleet::observation::{Report, ReportOrigin},
     rejection::Rejection,
     release::Release,
@@ -102,6 +104,8 @@ pub struct Checks {
     releases: BTreeMap<ReleaseId, Release>,
     /// The release of each accessory that is at rest, until a person gives it a command.
     accessories: BTreeMap<DeploymentId, ReleaseId>,
+    /// The number of each volume's newest good snapshot.
+    newest_snapshots: BTreeMap<VolumeId, u64>,
     /// The targets that were removed, and not admitted since.
     barred: BTreeSet<TargetName>,
     /// Desired state of each target.
@@ -169,6 +173,8 @@ impl Checks {
         self.services(history, command)?;
         self.outcomes(history, command)?;
         self.order(history, command)?;
+        self.newest_snapshots(history, command)?;
+        data::moves_lose_nothing(history, command, applied)?;
         if matches!(command.action, Action::Artifact(_)) {
             self.needed_artifacts(history)?;
         }

@@ -85,6 +85,9 @@ pub(super) fn transfer_to<T: ReadTables>(
         if !is_meant || !is_bound || volume.directories.is_disjoint(&data.directories) {
             continue;
         }
+        if !crate::workload::data::can_open(tables, &volume)? {
+            return Ok(None);
+        }
         let name = volume.name(tables)?;
         let to = to.cloned();
         if from.is_some() && !connected_of(tables, &home)?.is_empty() {

@@ -130,7 +130,7 @@ fn step_of<T: ReadTables>(
             return Ok(Some(Step::FailJob(format!("the target did not finish within {JOB_MAX}"))));
         }
     }
-    if guard::is_due(tables, volume, real)? {
+    if guard::is_due(volume, real) {
         return Ok(Some(Step::Guard));
     }
     if schedule::is_due(tables, deployment, volume, real)? {

@@ -307,7 +307,7 @@ pub(crate) fn after_cluster_restore<T: Tables>(
         let why = "the cluster was restored from a backup";
         transfer::fail(context, &mut volume, failure(context.at, FailureKind::Other, why))?;
         volume.begin_anew(context.at);
-        volume.guard = None;
+        volume.guards.clear();
         volume.left_behind.clear();
         volume.last_number += NUMBERS_SKIPPED;
         volume.snapshots.iter_mut().for_each(|snapshot| snapshot.safe_until = None);

@@ -4,7 +4,7 @@
 use swell_pipeline_file::Start;
 use swell_records::{
     cluster::Cluster,
-    data::{Cause, FailureKind, Guard, GuardState, Mark, Volume, Work},
+    data::{Cause, FailureKind, Guard, GuardState, Job, Mark, Volume, Work},
     rejection::RuleError,
     release::Release,
     rollout::{BlockReason, Deployment, RolloutHead},
@@ -29,6 +29,9 @@ const TAKEN_WITHIN: Millis = Millis::from_secs(1800);
 
 /// A WAL is intact only if its agent has confirmed it this recently.
 const CONFIRMED_WITHIN: Millis = Millis::from_secs(180);
+
+/// An accessory and its application each have one deploy that is next.
+const GUARDS_MAX: usize = 2;
 
 /// The most restore points in the WAL of one snapshot. A restore finds older moments by time.
 const MARKS_MAX: usize = 50;
@@ -71,7 +74,7 @@ pub(crate) fn need<T: ReadTables>(
 
 /// A failure stays, until a later attempt of the schedule succeeds.
 fn state_for(volume: &Volume, rollout: RolloutId, now: Timestamp) -> Option<GuardState> {
-    let guard = volume.guard.filter(|guard| guard.rollout == rollout)?;
+    let guard = volume.guards.iter().find(|guard| guard.rollout == rollout)?;
     let is_stale = guard.state == GuardState::Taken && now.since(guard.at) > FRESH_FOR;
     (!is_stale).then_some(guard.state)
 }
@@ -106,9 +109,14 @@ pub(crate) fn request<T: Tables>(
         if state_for(&volume, rollout.id, context.at).is_some() {
             continue;
         }
-        volume.guard =
-            Some(Guard { rollout: rollout.id, state: GuardState::Wanted, at: context.at });
-        if is_due(context.tables, &volume, context.at)? {
+        volume.guards.retain(|guard| guard.rollout != rollout.id);
+        volume.guards.push(Guard {
+            rollout: rollout.id,
+            state: GuardState::Wanted,
+            at: context.at,
+        });
+        volume.guards.drain(..volume.guards.len().saturating_sub(GUARDS_MAX));
+        if is_due(&volume, context.at) {
             take_step(context, &mut volume)?;
         }
         jobs::save(context, volume)?;
@@ -117,25 +125,21 @@ pub(crate) fn request<T: Tables>(
 }
 
 /// Whether the guard of `volume` can take a step now.
-pub(super) fn is_due<T: ReadTables>(
-    tables: &T,
-    volume: &Volume,
-    now: Timestamp,
-) -> Result<bool, TablesError> {
-    let Some(guard) = volume.guard.filter(|it| it.state == GuardState::Wanted) else {
-        return Ok(false);
-    };
+pub(super) fn is_due(volume: &Volume, now: Timestamp) -> bool {
+    let Some(guard) = volume.wanted_guards().next() else { return false };
     if now.since(guard.at) > TAKEN_WITHIN {
-        return Ok(true);
+        return true;
     }
-    Ok(match volume.job.as_ref().map(|job| &job.work) {
+    match &volume.job {
         _ if volume.open_transfer().is_some() => false,
-        None | Some(Work::Snapshot { cause: Cause::Schedule, .. }) => true,
-        Some(Work::Snapshot { cause, .. }) if *cause != Cause::Deploy(guard.rollout) => {
-            has_intact_wal(volume, now) || !is_ready(tables, volume.home.index)?
-        }
-        Some(_) => false,
-    })
+        None => true,
+        Some(job) if is_for_deploy(job) && guard.at <= job.since => false,
+        Some(job) => volume.is_free() || job.work != Work::Mark && has_intact_wal(volume, now),
+    }
+}
+
+fn is_for_deploy(job: &Job) -> bool {
+    matches!(job.work, Work::Mark | Work::Snapshot { cause: Cause::Deploy(_), .. })
 }
 
 /// Takes the step for which [`is_due`] holds.
@@ -143,7 +147,7 @@ pub(super) fn take_step<T: Tables>(
     context: &mut Context<'_, T>,
     volume: &mut Volume,
 ) -> Result<(), TablesError> {
-    let Some(guard) = volume.guard else { return Ok(()) };
+    let Some(guard) = volume.wanted_guards().next().copied() else { return Ok(()) };
     let home = volume.home.index;
     if context.at.since(guard.at) > TAKEN_WITHIN || !is_ready(context.tables, home)? {
         let why =
@@ -169,18 +173,18 @@ fn has_intact_wal(volume: &Volume, now: Timestamp) -> bool {
     volume.wal_failure.is_none() && chains.any(|it| now.since(it.until()) <= CONFIRMED_WITHIN)
 }
 
-/// Records a restore point for the deploy that waits.
+/// Records a restore point for the deploys that wait.
 pub(super) fn mark(volume: &mut Volume, position: Option<u64>, at: Timestamp) {
-    let Some(Guard { rollout, state: GuardState::Wanted, .. }) = volume.guard else { return };
+    let marks = Vec::from_iter(volume.wanted_guards().map(|guard| Mark {
+        rollout: guard.rollout,
+        at,
+        position,
+        application: volume.basis.application.clone(),
+    }));
     let chains = volume.snapshots.iter_mut().filter_map(|snapshot| snapshot.wal.as_mut());
     for wal in chains.filter(|wal| wal.is_open) {
-        wal.marks.push(Mark {
-            rollout,
-            at,
-            position,
-            application: volume.basis.application.clone(),
-        });
+        wal.marks.extend(marks.iter().cloned());
         wal.marks.drain(..wal.marks.len().saturating_sub(MARKS_MAX));
     }
-    volume.settle_guard(GuardState::Taken, at);
+    volume.settle_guards(at, GuardState::Taken, at);
 }

@@ -21,18 +21,22 @@ mod plan;
 mod reports;
 mod retention;
 mod schedule;
+#[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used)]
+mod testing;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod transfer;
 mod volumes;
 
+pub(crate) use self::{
+    jobs::can_open,
+    schedule::is_overdue,
+    volumes::{INSTANCES_MAX, crowded_service, relocate},
+};
 pub use self::{
     jobs::{orders_for, secrets_for},
     plan::{RestorePlan, plan_restore},
     volumes::volumes_for,
-};
-pub(crate) use self::{
-    schedule::is_overdue,
-    volumes::{INSTANCES_MAX, crowded_service, relocate},
 };

@@ -76,9 +76,8 @@ fn answers(work: &Work, report: &JobReport) -> bool {
 }
 
 fn settle_own_guard(volume: &mut Volume, job: &Job, now: Timestamp) {
-    let rollout = volume.guard.map(|guard| guard.rollout);
-    if matches!(job.work, Work::Snapshot { cause: Cause::Deploy(id), .. } if Some(id) == rollout) {
-        volume.settle_guard(GuardState::Taken, now);
+    if matches!(job.work, Work::Snapshot { cause: Cause::Deploy(_), .. }) {
+        volume.settle_guards(job.since, GuardState::Taken, now);
     }
 }
 
@@ -145,7 +144,7 @@ fn add_snapshot<T: Tables>(
     volume.failure = None;
     settle_own_guard(volume, job, context.at);
     // A deploy that waits for a person tries again, now that snapshots work.
-    volume.guard.take_if(|guard| guard.state == GuardState::Failed);
+    volume.guards.retain(|guard| guard.state != GuardState::Failed);
     event(context, volume, EventKind::DataSnapshotTaken)
         .data(DataKey::Snapshot, job.number)
         .data(DataKey::SizeBytes, bytes);

@@ -105,7 +105,7 @@ pub(super) fn start<T: Tables>(
     };
     volume.last_number = transfer.number;
     volume.transfer = Some(transfer);
-    volume.guard = None;
+    volume.guards.clear();
     halt::announce(context, volume, false)?;
     match first {
         Some(work) => Ok(jobs::begin(context, volume, home, work)?),

@@ -44,6 +44,7 @@ impl World {
         is_good: impl Fn(u32) -> bool,
     ) -> Option<WaitReason> {
         for _ in 0..200 {
+            self.guard(id);
             let rollout = self.rollout(id);
             let mut seen = Conditions::from_state(&self.tables, &rollout, Millis(0)).unwrap();
             seen.elapsed = rollout.step_duration();
