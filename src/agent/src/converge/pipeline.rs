@@ -230,6 +230,9 @@ impl Pipeline {
             now: self.context.now(),
             desired: &self.desired,
             is_fenced: self.is_fenced(),
+            awaits_application: self.name.pipeline.is_accessory()
+                && self.desired == Desired::Nothing
+                && self.context.reports.is_leaving(&self.name.owner()),
             journal: &self.journal,
             observed: &self.observed,
             on_disk: &self.on_disk,

@@ -58,6 +58,9 @@ pub(super) fn must_run(view: &View<'_>, instance: &Instance) -> bool {
         && !view.observed(instance).confirmed
 }
 
+/// How often an accessory looks whether its application has stopped.
+const APPLICATION_CHECKED_EVERY_MS: u64 = 250;
+
 /// The next step for the leaving instances.
 pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
     for instance in view.leaving().filter(|instance| !returns(view, instance)) {
@@ -75,6 +78,10 @@ pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
                 if observed.confirmed {
                     return Some(Step::Drain(instance.id));
                 }
+            }
+            // The application still finishes requests, for which it needs its database.
+            Process::Up { stopping: false, .. } if view.awaits_application => {
+                alarm.is_due(view.now + APPLICATION_CHECKED_EVERY_MS);
             }
             Process::Up { stopping: false, .. } => {
                 let drain_ms =

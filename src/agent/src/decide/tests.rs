@@ -167,6 +167,7 @@ impl World {
             now: self.now,
             desired: &self.desired,
             is_fenced: false,
+            awaits_application: false,
             journal: &self.journal,
             observed: &self.observed,
             lacks_layers: false,

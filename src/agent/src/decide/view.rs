@@ -125,6 +125,8 @@ pub(crate) struct View<'a> {
     pub desired: &'a Desired,
     /// Whether the instances must stop at once, because they may use an old copy of data.
     pub is_fenced: bool,
+    /// Whether this is an accessory whose application is leaving the target too, and still runs.
+    pub awaits_application: bool,
     /// The services of the desired release that may not run on this target.
     pub refused: &'a BTreeMap<ServiceName, Refusal>,
     /// Whether the secrets of the desired release are still to be fetched.

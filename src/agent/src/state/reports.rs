@@ -126,6 +126,12 @@ impl Reports {
         self.lock().deployments.get(deployment).is_some_and(Entry::is_stopped)
     }
 
+    /// Whether `deployment` is to run nothing here, and still has instances.
+    pub fn is_leaving(&self, deployment: &DeploymentId) -> bool {
+        let is_leaving = |report: &Report| report.release.is_none() && !report.instances.is_empty();
+        self.lock().deployments.get(deployment).is_some_and(|entry| is_leaving(&entry.report))
+    }
+
     /// The newest report on each deployment.
     pub fn newest(&self) -> Vec<Report> {
         self.lock().deployments.values().map(|entry| entry.report.clone()).collect()

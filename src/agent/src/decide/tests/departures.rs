@@ -147,3 +147,16 @@ fn fenced_instance_stops_without_a_confirmation_or_a_drain() {
     world.take(Step::Leave(1));
     assert_eq!(next(&View { is_fenced: true, ..world.view() }), Next::Do(Step::Stop(1)));
 }
+
+#[test]
+fn accessory_stops_only_after_its_application_has_left() {
+    let mut world = World::serving(1);
+    world.desire(Desired::Nothing);
+    world.take(Step::Leave(1));
+    world.observed.get_mut(&1).unwrap().confirmed = true;
+    world.take(Step::Drain(1));
+    world.now += 3_600_000;
+    let waiting = next(&View { awaits_application: true, ..world.view() });
+    assert_eq!(waiting, Next::Wait(Some(world.now + 250)));
+    assert_eq!(next(&world.view()), Next::Do(Step::Stop(1)));
+}

@@ -218,6 +218,7 @@ impl Site {
     }
 
     fn advance(&mut self, id: RolloutId) {
+        self.world.guard(id);
         let rollout = self.world.rollout(id);
         let mut seen = Conditions::from_state(&self.world.tables, &rollout, Millis(0)).unwrap();
         seen.elapsed = rollout.step_duration();
