@@ -75,9 +75,9 @@ fn build(site: &Site, source: &Source) -> Result<Directories, DataError> {
         unpack(site, source, &Cache::of(site, &present)?, &staged)?;
     }
     crash::point("agent::data_unpacked");
+    make_nested(site, &staged)?;
     postgres::recover(site, source, &staged)?;
 
-    make_nested(site, &staged)?;
     for Directory { real, .. } in staged.iter() {
         let synced = fs::File::open(real).and_then(|folder| Ok(nix::unistd::syncfs(folder)?));
         synced.map_err(failed("write", real))?;

@@ -17,6 +17,7 @@ use super::{
     beside::{Beside, quote_end},
     directories::Directories,
     error::{DataError, failed},
+    places::remove,
     site::Site,
 };
 use crate::{
@@ -238,10 +239,11 @@ impl<'s> StandIn<'s> {
 
 impl Drop for StandIn<'_> {
     fn drop(&mut self) {
-        if self.handle.is_some()
-            && let Err(error) = reap(&shim_of(self.site))
-        {
-            tracing::error!(error = chain(&error), "failed to end a command on staged data");
+        // A shim's directory serves only once, and the job may need another stand-in.
+        let shim = shim_of(self.site);
+        let reaped = reap(&shim).map_err(|error| DataError::other(chain(&error)));
+        if let Err(error) = reaped.and_then(|()| remove(&shim)) {
+            tracing::error!(%error, "failed to end a command on staged data");
         }
     }
 }
