@@ -105,7 +105,7 @@ async fn lost_directory_is_not_replaced_and_the_service_returns_with_it() {
     let missing = failure(&server, "shop", "state is missing").await;
     assert_eq!(missing.service, None, "the release is not to blame");
     let hint = missing.hint;
-    assert!(hint.contains("swell move shop api --env test --to"), "{hint}");
+    assert!(hint.contains("swell data reset shop --env test --service api --to"), "{hint}");
 
     // This is what a disk that is not mounted leaves.
     let mount_point = state.with_file_name("empty");

@@ -116,7 +116,7 @@ impl Shop {
     }
 
     fn move_database(&self) {
-        self.swell(&format!("move shop+db db --to {} --empty --yes", self.new));
+        self.swell(&format!("data reset shop+db --to {} --yes", self.new));
     }
 
     /// Waits until `web` on `target` gets a request, and stores its row.

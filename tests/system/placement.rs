@@ -186,7 +186,7 @@ fn data_stays_on_a_drained_target_until_a_person_moves_it() {
     assert!(store.add(1) && store.add(2));
     let old = store.target_of("web");
     let new = if old == "web-1" { "web-2" } else { "web-1" };
-    let moving = format!("move store web --to {new} --copied --yes");
+    let moving = format!("data confirm store --service web --on {new} --yes");
 
     store.assert_refused(&format!("fleet drain {old} --yes"), "--allow-outage");
     store.assert_refused(&moving, "has not stopped");

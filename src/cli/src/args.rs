@@ -93,8 +93,12 @@ pub enum Command {
     Restart(restart::RestartArgs),
     /// Changes the number of a service's instances, without a release or a bake
     Scale(instances::ScaleArgs),
-    /// Binds a stopped instance with data to another target
-    Move(instances::MoveArgs),
+    /// Manages the data of services: lists and takes snapshots, restores, and moves it
+    #[command(subcommand)]
+    Data(crate::commands::data::DataCommand),
+    /// Does what `swell data confirm` and `swell data reset` do, under its name in 0.2.0
+    #[command(hide = true)]
+    Move(crate::commands::data::FormerMoveArgs),
     /// Runs a command of the deployed release on one target
     Run(run::RunArgs),
     /// Stops or resumes automatic deploys

@@ -11,7 +11,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Build", &["pipeline", "repo", "forge", "trigger", "build", "retry", "tests", "artifact"]),
     ("Images", &["image", "registry", "package-host"]),
     ("Deploy", &["plan", "deploy", "reconfigure", "undeploy", "flag", "run", "task"]),
-    ("Instances", &["restart", "scale", "move", "accessory"]),
+    ("Instances", &["restart", "scale", "data", "accessory"]),
     ("Watch", &["status", "logs", "history", "diff", "events"]),
     ("Steer a rollout", &["preview", "approve", "promote", "pause", "resume"]),
     ("In an incident", &["why", "changes", "rollback", "abort", "hold", "override-freeze"]),

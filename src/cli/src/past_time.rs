@@ -29,7 +29,8 @@ impl FromStr for PastTime {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let clock = || Time::strptime("%H:%M", text).or_else(|_| Time::strptime("%H:%M:%S", text));
+        let clock =
+            || Time::strptime("%H:%M", text).or_else(|_| Time::strptime("%H:%M:%S%.f", text));
         // A text with an offset also parses as a local time, so the order matters.
         let parsed = text.parse().map(Self::Age).ok();
         parsed
@@ -98,6 +99,14 @@ mod tests {
         for (typed, meant) in cases {
             let at = typed.parse::<PastTime>().unwrap().resolve(now, &zone).unwrap();
             assert_eq!(human::date_time(at, &zone), meant, "{typed}");
+        }
+    }
+
+    #[test]
+    fn fractions_of_seconds_are_kept() {
+        for typed in ["00:00:01.250", "1970-01-01 00:00:01.250", "1970-01-01 00:00:01.250999+00"] {
+            let at = typed.parse::<PastTime>().unwrap().resolve(9000, &TimeZone::UTC).unwrap();
+            assert_eq!(at, 1250, "{typed}");
         }
     }
 

@@ -25,6 +25,8 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("builds", "id") => pattern(&format!("b{NUMBER}")),
         ("rollouts", "id") | ("blobs", "rollout") => pattern(&format!("r{NUMBER}")),
         ("tasks", "id") => pattern(&format!("j{NUMBER}")),
+        ("volumes", "id") => pattern("[0-9a-f]{16}"),
+        ("volumes", "before") => pattern(&format!("r{NUMBER}")),
         ("why", "id") => pattern(&format!("[br]{NUMBER}")),
         ("releases", "id") | ("rollbacks", "to") | (_, "release") => {
             pattern(&format!(r"{NAME}(\+{NAME})?@{NUMBER}"))

@@ -23,7 +23,7 @@ use crate::{
         reconfigurations, registries, releases, repositories, restarts, rollbacks, rollouts,
         runners, secret_deliveries, secrets, service_history, service_logs, sessions, sign_in,
         single_sign_on, targets, task_attempts, tasks, teams, test_results, tokens, triggers,
-        volume_content, volume_work, why,
+        volume_content, volume_work, volumes, why,
     },
 };
 use swell_rules::authorization::access::Permission as P;
@@ -255,6 +255,15 @@ pub fn documented() -> Vec<Documented> {
         of(may(P::Deploy, On::Body), routes!(reconfigurations::rotate)),
         of(may(P::Restart, On::Body), routes!(accessories::apply)),
         of(READ, routes!(accessories::list)),
+        // A volume may outlive its pipeline, so the handlers decide who sees it.
+        of(FILTERED, routes!(volumes::list)),
+        of(FILTERED, routes!(volumes::get)),
+        of(may(P::RunCommand, On::Command), routes!(volumes::take_snapshot)),
+        of(may(P::ManageData, On::Command), routes!(volumes::remove_snapshots)),
+        of(may(P::ManageData, On::Command), routes!(volumes::remove_snapshot)),
+        of(may(P::ManageData, On::Command), routes!(volumes::restore)),
+        of(may(P::ManageData, On::Command), routes!(volumes::move_data)),
+        of(may(P::ManageData, On::Command), routes!(volumes::cancel)),
         of(READ, routes!(rollouts::get)),
         of(READ, routes!(protections::review)),
         of(READ, routes!(analysis::get)),

@@ -16,6 +16,7 @@ use serde::Serialize;
 use swell_api::{problem::ProblemView, remedy};
 use swell_artifacts::store::StoreError;
 use swell_records::{
+    data::DataRejection,
     rejection::{Rejection, RuleError},
     remedy::Remedy,
     server::ServerRejection,
@@ -144,6 +145,9 @@ impl IntoResponse for Problem {
 fn status_of(rejection: &Rejection) -> StatusCode {
     match rejection {
         Rejection::NotFound(_) | Rejection::Server(ServerRejection::Unknown(_)) => {
+            StatusCode::NOT_FOUND
+        }
+        Rejection::Data(rejection) if matches!(**rejection, DataRejection::NoVolume(_)) => {
             StatusCode::NOT_FOUND
         }
         Rejection::Invalid { .. }

@@ -104,10 +104,6 @@ impl Store {
                 ));
             }
         }
-        if self.is_sql() || *self == MONGO {
-            let remedy = "the guide to accessories shows a daily dump";
-            draft.check(format!("accessory.{} has no backup; {remedy}", accessory.name));
-        }
         if *self == MONGO {
             accessory.disposable.push("/data/configdb".to_owned());
         }

@@ -19,6 +19,7 @@ use swell_rules::control_plane::detachment::Comparison;
 use swell_wire::routing::traffic::RecentTotals;
 
 use crate::{
+    data::safety_view,
     detachment::detachment_view,
     health::{health_view, restart_view},
     targets::target_set,
@@ -106,6 +107,7 @@ pub fn deployment_view<T: ReadTables>(
         watch: watch_view(&deployment),
         flag_warning: FlagWarningView::of(&deployment),
         detached,
+        data: safety_view(tables, &deployment.id())?,
         restart: deployment
             .restart
             .as_ref()

@@ -7,6 +7,7 @@ pub mod build;
 pub mod build_reason;
 mod calls;
 pub mod condition;
+pub mod data;
 pub mod detachment;
 pub mod distribution;
 pub mod domain;

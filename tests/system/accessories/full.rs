@@ -248,7 +248,7 @@ fn accessory_that_moved_after_the_backup_is_found_and_says_that_its_dumps_have_s
     let old = target_of_store(&site);
     let new = if old == "web-1" { "web-2" } else { "web-1" };
     swell(&site, &format!("fleet drain {old} --allow-outage --yes"));
-    swell(&site, &format!("move shop+store store --to {new} --empty --yes"));
+    swell(&site, &format!("data reset shop+store --to {new} --yes"));
 
     site.servers.empty(1);
     let restore = ["backup", "restore", "backup", "--key", "key", "--yes"];
@@ -271,7 +271,7 @@ fn accessory_that_moved_after_the_backup_is_found_and_says_that_its_dumps_have_s
         assert_eq!(swell(&site, &ping).trim(), "PONG");
     }
 
-    swell(&site, &format!("move shop+store store --to {new} --copied --yes"));
+    swell(&site, &format!("data confirm shop+store --on {new} --yes"));
     swell(&site, "accessory apply shop+store --allow-older");
     site.wait_until("the dumps go on", |client| {
         let runs = client.get("/v1/pipelines/shop+store/tasks");

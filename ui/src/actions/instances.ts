@@ -1,5 +1,5 @@
 // The actions that change where instances run. Each shows what would start and stop.
-import { ArrowRightLeft, LogOut, Scaling, Tag } from "lucide";
+import { DatabaseZap, LogOut, Scaling, Tag } from "lucide";
 import { api, body } from "../api/client";
 import { administer } from "../api/permissions.svelte";
 import type { Impact, ServiceHealth } from "../api/types";
@@ -47,30 +47,31 @@ export const scale = (pipeline: string, environment: string, { name, wanted }: S
   }),
 });
 
-export const move = (pipeline: string, environment: string, service: string): Action => ({
-  label: "Move",
-  icon: ArrowRightLeft,
-  title: `Move ${service} in ${environment}`,
-  effect: "This binds an instance to another target, once its old target is drained or removed. It copies and deletes no data.",
+export const rebind = (pipeline: string, environment: string, service: string): Action => ({
+  label: "Reset or confirm data",
+  icon: DatabaseZap,
+  title: `Reset or confirm the data of ${service} in ${environment}`,
+  effect: "This starts a stopped instance on a target, with the data that is there or with none. It copies and deletes no data.",
   needs: administer,
   danger: true,
   reason: "optional",
   fields: [
-    { name: "to", label: "New target", placeholder: "web-2", required: true },
+    { name: "to", label: "Target", placeholder: "web-2", required: true },
     { name: "from", label: "Old target", placeholder: "Needed only if there are several" },
   ],
   choice: {
     label: "Data",
     options: [
-      ["copied", "I have copied the data to the new target"],
+      ["copied", "The target already has the current data"],
       ["empty", "Start without data"],
     ],
   },
   command({ texts, choice }) {
-    const targets = [...flag("--from", texts.from), ...flag("--to", texts.to)];
-    return ["move", pipeline, service, "--env", environment, ...targets, ...(choice ? [`--${choice}`] : [])];
+    const [verb, target] = choice === "empty" ? ["reset", "--to"] : ["confirm", "--on"];
+    const targets = [...flag("--from", texts.from), ...flag(target, texts.to)];
+    return ["data", verb, pipeline, "--env", environment, "--service", service, ...targets];
   },
-  ...tryThenRun(environment, `${service} is bound to its new target.`, ({ texts: { from, to = "" }, choice, why }, call) => {
+  ...tryThenRun(environment, `${service} is bound to its target.`, ({ texts: { from, to = "" }, choice, why }, call) => {
     const data = choice === "empty" ? "empty" : "copied";
     return body(api.POST("/v1/environments/{name}/move", { ...call, body: { pipeline, service, from, to, data, why } }));
   }),

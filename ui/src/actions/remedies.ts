@@ -2,7 +2,7 @@
 import type { Remedy, RemedyButton, Rollout, Task } from "../api/types";
 import type { Action } from "./action.svelte";
 import { clearQuarantine, cordon, uncordon, unfreeze } from "./administration";
-import { drain, move } from "./instances";
+import { drain, rebind } from "./instances";
 import { approve, liftHold, overrideFreeze } from "./protection";
 import { abort, deploy, promote, resume, rollBack } from "./rollouts";
 import { cancel, resolve } from "./tasks";
@@ -10,7 +10,7 @@ import { cancel, resolve } from "./tasks";
 const plain: Record<string, (button: RemedyButton) => Action> = {
   deploy: ({ pipeline, environment, release }) => deploy(pipeline!, environment!, release ?? undefined),
   "roll-back": ({ pipeline, environment, release }) => rollBack(pipeline!, environment!, release ?? undefined),
-  move: ({ pipeline, environment, id }) => move(pipeline!, environment!, id!),
+  move: ({ pipeline, environment, id }) => rebind(pipeline!, environment!, id!),
   "lift-hold": ({ pipeline, environment }) => liftHold(pipeline!, environment!),
   "clear-quarantine": ({ environment, release }) => clearQuarantine(environment!, release!),
   unfreeze: ({ environment }) => unfreeze(environment!),

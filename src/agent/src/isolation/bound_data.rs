@@ -63,8 +63,10 @@ pub(crate) struct Wanted<'a> {
     pub entries: &'a [String],
     pub data: &'a DesiredData,
     pub owner: Option<Owner>,
-    /// The command with which a person binds the data here again, without its last flag.
-    pub move_here: &'a str,
+    /// The arguments with which `swell data` names the instance, for hints.
+    pub arguments: &'a str,
+    /// The name of this target, for hints.
+    pub target: &'a str,
 }
 
 /// One data directory, as it is remembered and as it is now.
@@ -247,9 +249,11 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     if directory.is_replaced(all) {
         let reason = format!("the data directory {path} is not the one that was last used");
         let hint = format!(
-            "it may be a stale copy, so mount its disk, or run {}; if it has the right data, pack \
-             it as a tar file and run `swell data import` with that",
-            restore_command(wanted)
+            "it may be a stale copy, so mount its disk, or run {}; if it has the right data, run \
+             `swell data confirm {} --on {}`",
+            restore_command(wanted),
+            wanted.arguments,
+            wanted.target
         );
         return Err(Refusal { blame: Blame::MissingData, reason, hint });
     }
@@ -270,17 +274,17 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
 }
 
 fn restore_command(wanted: &Wanted<'_>) -> String {
-    let DeploymentId { pipeline, environment } = wanted.deployment;
-    format!("`swell data restore {pipeline} --env {environment}`")
+    format!("`swell data restore {}`", wanted.arguments)
 }
 
 /// Says how to get the data of `directory` back. It does not name the directories beside it, which
 /// may belong to other teams.
 fn lost_hint(wanted: &Wanted<'_>, directory: &Directory) -> String {
     let usual = format!(
-        "mount its disk, or run {}; to start without the data, run `{} --empty`",
+        "mount its disk, or run {}; to start without the data, run `swell data reset {} --to {}`",
         restore_command(wanted),
-        wanted.move_here
+        wanted.arguments,
+        wanted.target
     );
     let is_new_here = directory.used.is_none() && directory.found.is_none();
     if !is_new_here || !directory.path.starts_with(wanted.root) {
@@ -387,7 +391,8 @@ mod tests {
             entries: &["db".to_owned()],
             data,
             owner: None,
-            move_here: "swell move",
+            arguments: "shop",
+            target: "web-1",
         };
         BoundData::load(root).unwrap().open(&wanted).map(drop).map_err(|refusal| refusal.reason)
     }
@@ -439,7 +444,8 @@ mod tests {
             entries: &["db".to_owned()],
             data: &DesiredData { existing: ["db".to_owned()].into(), ..binding(1) },
             owner: None,
-            move_here: "swell move",
+            arguments: "shop",
+            target: "web-1",
         };
         let bound = BoundData::load(agent.path()).unwrap();
         let hint = bound.check_present(&wanted).unwrap_err().hint;

@@ -369,16 +369,15 @@ impl Confinement {
     ) -> T {
         let DeploymentId { pipeline, environment } = id;
         let service = if instance.is_task() { "SERVICE" } else { instance.service.as_str() };
-        let target = &self.target;
-        let move_here =
-            format!("swell move {pipeline} {service} --env {environment} --to {target}");
+        let arguments = format!("{pipeline} --env {environment} --service {service}");
         let wanted = Wanted {
             deployment: id,
             root: &self.layout.data(id),
             entries: &instance.settings.settings.data,
             data: &instance.settings.data.clone().unwrap_or_default(),
             owner,
-            move_here: &move_here,
+            arguments: &arguments,
+            target: self.target.as_str(),
         };
         act(&self.data, &wanted)
     }

@@ -83,8 +83,8 @@ impl From<&Consequence> for ConsequenceView {
             }
             Consequence::OnlyCopy { deployment, service, target } => {
                 let detail = format!(
-                    "{target} has the only copy of the data of {service} of {deployment}; the files \
-                     stay on its disk, and no other target gets them"
+                    "{target} has the only copy of the current data of {service} of {deployment}; \
+                     the files stay on its disk, and no other target gets them"
                 );
                 ("only_copy", Some(&deployment.pipeline), detail)
             }

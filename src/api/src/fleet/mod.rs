@@ -38,6 +38,7 @@ use self::{
 };
 use crate::{
     access::protection::{FreezeWindowView, ProtectionView, StatementView},
+    data::DataSafetyView,
     open::Open,
     traffic::domain::MaintenanceView,
     traffic::{
@@ -140,6 +141,8 @@ pub struct DeploymentView {
     /// Secrets whose new versions are rolled out once the open rollouts have ended.
     #[serde(default)]
     pub queued_secrets: Vec<String>,
+    /// How safe its data is. Null if it has no data that gets snapshots, and no running transfer.
+    pub data: Option<DataSafetyView>,
 }
 
 /// Rollout that has ended in this environment.

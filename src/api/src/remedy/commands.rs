@@ -45,18 +45,20 @@ pub(super) fn words(remedy: &Remedy) -> Words {
             run("scale the service", format!("scale {} {service}={instances}", at(deployment)))
         }
         Remedy::MoveData { deployment, service, from, to, data } => {
-            let DeploymentId { pipeline, environment } = deployment;
             let to = to.as_ref().map_or("TARGET", |to| to.as_str());
-            let purpose = match data {
-                MovedData::Copied => format!("once {to} has the current data of {service}, say so"),
-                MovedData::Empty => format!("if that data is lost, start {service} without it"),
-            };
-            let from = from.as_ref().map(|from| format!(" --from {from}")).unwrap_or_default();
-            let data = data.name();
-            run(
-                &purpose,
-                format!("move {pipeline} {service} -e {environment}{from} --to {to} --{data}"),
-            )
+            let named = (!deployment.pipeline.is_accessory()).then_some(service);
+            let options = option("--service", named) + &option("--from", from.as_ref());
+            let instance = format!("{}{options}", at(deployment));
+            match data {
+                MovedData::Copied => run(
+                    &format!("if {to} has the current data of {service}, say so"),
+                    format!("data confirm {instance} --on {to}"),
+                ),
+                MovedData::Empty => run(
+                    &format!("if that data is lost, start {service} without it"),
+                    format!("data reset {instance} --to {to}"),
+                ),
+            }
         }
         Remedy::Abort(rollout) => run("stop the rollout", format!("abort {rollout}")),
         Remedy::Resume(rollout) => run("continue", format!("resume {rollout}")),

@@ -15,7 +15,7 @@ use swell_values::ids::{ACCESSORY_SEPARATOR, PipelineName};
 /// Subcommands of `swell accessory`.
 #[derive(Debug, clap::Subcommand)]
 pub enum AccessoryCommand {
-    /// Lists accessories; logs, run, restart, move and undeploy take their names, such as shop+db
+    /// Lists accessories; logs, run, restart, data and undeploy take their names, such as shop+db
     Ls {
         /// Name of the pipeline
         pipeline: String,

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{backup, distribution, members, whoami};
+use super::{backup, data, distribution, members, whoami};
 use crate::{
     check::Check,
     context::Context,
@@ -11,6 +11,7 @@ use crate::{
 };
 use swell_api::cluster::{CheckView, ConditionView, ReadyQuery, ReadyView};
 use swell_client::{Answer, Client, api};
+use swell_records::condition::ConditionKind;
 
 /// Runs `swell doctor`, which exits with code 1 if a check failed. The machine's requirements for
 /// builds and services count only when root runs the command, because no other user can run builds
@@ -77,6 +78,7 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         checks.extend(conditions(client).await);
         checks.extend(distribution::checks(client).await);
         checks.extend(backup::checks(context, client).await);
+        checks.extend(data::safety::check(context, client).await);
         let runners = cluster.runners;
         checks.push(if runners == 0 {
             Check::failed(
@@ -91,7 +93,8 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     checks
 }
 
-/// One failed check for each condition that is a failure, or one passed check if there is none.
+/// One failed check for each condition that is a failure, or one passed check if there is none. Data
+/// without a destination gets a warning.
 async fn conditions(client: &Client) -> Vec<Check> {
     let answer = client.send_once(api::get_conditions()).await;
     let mut conditions = match answer {
@@ -99,15 +102,19 @@ async fn conditions(client: &Client) -> Vec<Check> {
         Err(failure) => return vec![Check::from_failure("conditions", &failure.into())],
     };
 
+    let at_risk = conditions.iter().filter(|it| it.kind == ConditionKind::NoDestination);
+    let mut checks = Vec::from_iter(at_risk.map(|it| Check { ok: true, ..failed_check(it) }));
+
     conditions.retain(|condition| condition.failure);
     if conditions.is_empty() {
-        return vec![Check::passed("conditions", "nothing is known to be broken")];
+        checks.push(Check::passed("conditions", "nothing is known to be broken"));
     }
 
     // The servers were just asked directly, which works without a leader too.
     conditions
         .retain(|condition| !condition.kind.known().is_some_and(|kind| kind.is_part_of_survey()));
-    conditions.iter().map(failed_check).collect()
+    checks.extend(conditions.iter().map(failed_check));
+    checks
 }
 
 fn failed_check(condition: &ConditionView) -> Check {

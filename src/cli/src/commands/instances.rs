@@ -1,5 +1,5 @@
-//! `swell scale` and `swell move`: change how many instances a service has, and where one with data
-//! runs.
+//! `swell scale`: changes how many instances a service has. Also has the wait for changed
+//! instances, which `swell data reset` and `swell data confirm` share.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,13 @@ use super::{
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    input::{parse, parse_optional},
+    input::parse,
 };
 use swell_api::fleet::{
     DeploymentView,
-    services::{MoveInstance, ScaleServices},
+    services::{ScaleServices, ServiceHealthView},
 };
 use swell_client::{Answer, Client, api};
-use swell_records::placement::MovedData;
 
 /// `swell scale PIPELINE SERVICE=N…`
 #[derive(Debug, clap::Args)]
@@ -34,34 +33,7 @@ pub struct ScaleArgs {
     pub common: InstanceArgs,
 }
 
-/// `swell move PIPELINE SERVICE`
-#[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("contents").required(true))]
-pub struct MoveArgs {
-    /// Name of the pipeline
-    pub pipeline: String,
-    /// Name of the service
-    pub service: String,
-    /// Target that runs the instance from now on
-    #[arg(long, value_name = "TARGET")]
-    pub to: String,
-    /// Target that had the instance [default: the only one that can be meant]
-    #[arg(long, value_name = "TARGET")]
-    pub from: Option<String>,
-    /// You have copied the data to the new target; the instance does not start without it
-    #[arg(long, group = "contents")]
-    pub copied: bool,
-    /// Start without data; the old directories are not deleted
-    #[arg(long, group = "contents")]
-    pub empty: bool,
-    /// Go ahead even if that discards a database file that is outside the service's data
-    #[arg(long)]
-    pub allow_data_loss: bool,
-    #[command(flatten)]
-    pub common: InstanceArgs,
-}
-
-/// The flags that both commands have.
+/// The flags of commands that change instances.
 #[derive(Debug, clap::Args)]
 pub struct InstanceArgs {
     /// Environment of the service [default: the only one that the pipeline runs in]
@@ -87,7 +59,7 @@ fn service_count(text: &str) -> std::result::Result<(String, u32), String> {
 pub async fn scale(context: &Context, args: ScaleArgs) -> Result<Exit> {
     let ScaleArgs { pipeline, instances, allow_data_loss, common } = args;
     let instances = BTreeMap::from_iter(instances);
-    let changed = Changed::find(context, &common, &pipeline, instances.keys()).await?;
+    let changed = Changed::find(context, &common, &pipeline).await?;
 
     let object = format!("{pipeline} in {}", changed.environment);
     let counts = instances.iter().map(|(service, count)| Ok((parse(service)?, *count)));
@@ -100,48 +72,23 @@ pub async fn scale(context: &Context, args: ScaleArgs) -> Result<Exit> {
     let request = api::scale_services(&changed.environment, &body);
     let change = Change::of_instances("scale", object, &changed.environment, request);
     change.run(context, common.flags).await?;
-    changed.wait(context, &common).await
+    changed.wait(context, &common, &Vec::from_iter(instances.into_keys())).await
 }
 
-/// Binds the instance to its new target, and waits until it serves.
-pub async fn move_instance(context: &Context, args: MoveArgs) -> Result<Exit> {
-    let MoveArgs { pipeline, service, to, from, copied, allow_data_loss, common, .. } = args;
-    let changed = Changed::find(context, &common, &pipeline, [&service].into_iter()).await?;
-
-    let data = if copied { MovedData::Copied } else { MovedData::Empty };
-    let object = format!("{service} of {pipeline} in {} to {to}", changed.environment);
-    let body = MoveInstance {
-        pipeline: parse(&pipeline)?,
-        service: parse(&service)?,
-        from: parse_optional(from)?,
-        to: parse(&to)?,
-        data,
-        allow_data_loss,
-        why: common.why.clone(),
-    };
-    let request = api::move_instance(&changed.environment, &body);
-    let change = Change::of_instances("move", object, &changed.environment, request);
-    change.run(context, common.flags).await?;
-    changed.wait(context, &common).await
-}
-
-/// The services that a command changes.
-struct Changed {
+/// The deployment whose instances a command changes.
+pub(super) struct Changed {
     client: Client,
     pipeline: String,
-    environment: String,
-    services: Vec<String>,
+    pub environment: String,
+    /// Its services before the change.
+    pub services: Vec<ServiceHealthView>,
     /// The time of the failure that the deployment showed before the change, if it had one.
     failed_at: Option<u64>,
 }
 
 impl Changed {
-    async fn find(
-        context: &Context,
-        args: &InstanceArgs,
-        pipeline: &str,
-        services: impl Iterator<Item = &String>,
-    ) -> Result<Self> {
+    /// Chooses the environment, and reads the deployment as it is before the change.
+    pub async fn find(context: &Context, args: &InstanceArgs, pipeline: &str) -> Result<Self> {
         let client = context.client()?;
         let (deployments, _) = Answer::unzip(choose::deployments(&client, Some(pipeline)).await?);
         let named = choose::named_environment(context, args.env.clone());
@@ -152,22 +99,30 @@ impl Changed {
         };
 
         let before = deployments.into_iter().find(|one| one.environment == environment);
-        let failure = before.and_then(|deployment| deployment.health.failure);
+        let health =
+            before.map(|deployment| (deployment.health.services, deployment.health.failure));
+        let (services, failure) = health.unwrap_or_default();
         Ok(Self {
             client,
             pipeline: pipeline.to_owned(),
             environment,
-            services: services.cloned().collect(),
+            services,
             failed_at: failure.map(|failure| failure.at),
         })
     }
 
-    async fn wait(&self, context: &Context, args: &InstanceArgs) -> Result<Exit> {
+    /// Waits until all instances of the services `names` serve.
+    pub async fn wait(
+        &self,
+        context: &Context,
+        args: &InstanceArgs,
+        names: &[String],
+    ) -> Result<Exit> {
         if args.detach || args.flags.dry_run {
             return Ok(Exit::Done);
         }
         let timeout = args.flags.timeout;
-        let waited = tokio::time::timeout(timeout.as_duration(), self.follow(context)).await;
+        let waited = tokio::time::timeout(timeout.as_duration(), self.follow(context, names)).await;
         waited.map_err(|_| {
             Failure::new(
                 Exit::TimedOut,
@@ -178,11 +133,11 @@ impl Changed {
         })?
     }
 
-    async fn follow(&self, context: &Context) -> Result<Exit> {
+    async fn follow(&self, context: &Context, names: &[String]) -> Result<Exit> {
         let mut shown = String::new();
         while let Some(deployment) = self.deployment(context).await? {
             let all = deployment.health.services.iter();
-            let services = Vec::from_iter(all.filter(|one| self.services.contains(&one.name)));
+            let services = Vec::from_iter(all.filter(|one| names.contains(&one.name)));
             let counts = services
                 .iter()
                 .map(|one| format!("{}: {} of {} serving", one.name, one.serving, one.wanted));

@@ -6,6 +6,7 @@ pub mod accessory;
 pub mod act;
 pub mod build;
 mod built_image;
+pub mod data;
 pub mod deploy;
 pub mod hold;
 pub mod init;

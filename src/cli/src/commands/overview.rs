@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::{accessory, health, or_dash, poll};
+use super::{accessory, data, health, or_dash, poll};
 use crate::{
     context::Context,
     failure::{Exit, Result},
@@ -135,6 +135,12 @@ fn without_figures(mut overview: Value) -> Value {
             item.remove(field);
         }
     }
+    for deployment in overview["deployments"].as_array_mut().into_iter().flatten() {
+        if let Some(Value::Object(data)) = deployment.get_mut("data") {
+            // PostgreSQL's WAL advances these every few seconds.
+            data.retain(|name, value| !name.ends_with("_until") || value.is_null());
+        }
+    }
     overview
 }
 
@@ -236,6 +242,7 @@ impl Overview {
             );
         }
 
+        out += &data::safety::status(context, deployments);
         out.extend(view.rollouts.iter().filter_map(|rollout| {
             Some(format!("\n{} {}\n", rollout.id, traffic::figures(rollout)?))
         }));

@@ -42,6 +42,7 @@ pub fn fine(seen: &Seen) -> Reply {
     let parts: Vec<&str> = seen.path.trim_start_matches('/').split('/').collect();
     let event = json!({ "seq": "4.0", "at": 1, "by": "developer:ada", "subject": "build/b3", "kind": "build.queued", "to": "queued" });
     let value = match (seen.method.as_str(), parts.as_slice()) {
+        (_, ["v1", "volumes", ..]) => return super::data::volumes(seen),
         ("GET", ["v1", "whoami"]) => json!({ "role": "developer", "name": "ada" }),
         (_, ["v1", "cluster", "default-authority"]) => json!({ "authority": "https://ca.example" }),
         (_, ["v1", "tasks", _, "output"]) => {
@@ -253,6 +254,17 @@ const RUNS: &[&[&str]] = &[
     &["restart", "shop"],
     &["scale", "shop", "web=4"],
     &["move", "shop", "db", "--to", "web-2", "--copied"],
+    &["data", "ls"],
+    &["data", "show", "shop+db"],
+    &["data", "snapshot", "shop+db"],
+    &["data", "restore", "shop+db", "--before", "r7", "--yes"],
+    &["data", "move", "shop+db", "--to", "web-2"],
+    &["data", "cancel", "shop+db"],
+    &["data", "import", "shop+db", "@/built", "--yes"],
+    &["data", "export", "shop+db", "@/new"],
+    &["data", "rm", "shop+db", "--yes"],
+    &["data", "reset", "shop+db", "--to", "web-2"],
+    &["data", "confirm", "shop+db", "--on", "web-2"],
     &["fleet", "label", "web-1", "role=db", "--remove", "rack"],
     &["why", "shop"],
     &["history"],

@@ -1,6 +1,7 @@
 //! The client as a whole: the tree of commands, and every command against a scripted server.
 
 mod backup;
+mod data;
 mod failover;
 mod fake;
 mod fake_recovery;

@@ -8,6 +8,7 @@ mod access;
 mod accessories;
 mod builds;
 mod cluster;
+mod data;
 mod domains;
 mod environments;
 mod fleet;
@@ -34,6 +35,10 @@ pub use cluster::{
     create_backup, export_seal_key, get_authority, get_backup_status, get_cluster, get_liveness,
     get_readiness, get_signing_key, list_cluster_servers, remove_cluster_server, resume_access,
     rotate_authority, transfer_leadership,
+};
+pub use data::{
+    cancel_transfer, create_move, create_restore, create_snapshot, get_snapshot_content,
+    get_volume, import_snapshot, list_volumes, remove_snapshot, remove_snapshots,
 };
 pub use domains::{
     add_domain, end_maintenance, get_addresses, get_domain, list_domains, remove_domain,

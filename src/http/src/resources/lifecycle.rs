@@ -38,7 +38,7 @@ use swell_values::{
     ids::{EnvironmentName, IdError, PipelineName, RepositoryName, TargetName},
     subject::Subject,
 };
-use swell_views::targets::target_set;
+use swell_views::{data::mention_snapshots, targets::target_set};
 
 pub(super) type Impact = Result<Answer<ImpactView>, Problem>;
 
@@ -78,11 +78,13 @@ impl Change {
         let tried = action.clone();
         let principal = caller.0.clone();
         let if_revision = guards.if_revision;
+        let now = app.node.now();
         let impact = app.read_latest(move |view| {
             let mut all = apply::effects(view, &tried, &principal)?;
             all.extend(consequences(view, tried.plain())?);
             all.sort_by_key(|consequence| !consequence.is_destructive());
-            let impact = ImpactView::new(is_dry_run, &all);
+            let mut impact = ImpactView::new(is_dry_run, &all);
+            mention_snapshots(view, &all, &mut impact, now)?;
             if is_dry_run {
                 apply::dry_run(view, tried, principal, if_revision)?;
             }

@@ -78,4 +78,5 @@ pub mod test_results;
 pub mod tokens;
 pub mod volume_content;
 pub mod volume_work;
+pub mod volumes;
 pub mod why;

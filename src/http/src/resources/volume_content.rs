@@ -76,7 +76,7 @@ impl VolumePath {
 /// The path parameter that names one of a volume's snapshots.
 #[derive(Deserialize)]
 pub struct NumberPath {
-    number: u64,
+    pub number: u64,
 }
 
 /// Stores a tar file as a snapshot, which a restore can then name. It may be compressed with gzip

@@ -18,6 +18,7 @@ mod tls;
 mod tokens;
 mod traffic;
 mod volume_objects;
+mod volumes;
 
 use std::{
     path::Path,

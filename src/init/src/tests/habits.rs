@@ -251,7 +251,7 @@ CMD gunicorn shop.wsgi
     let notes = ["NOTHING SERVES /assets/, which", "VISITORS SEE YOUR CODE", "EACH DEPLOY LOSES"];
     let files = format!("{DJANGO_AS_GENERATED}{compose}");
     assert_has(&files, &notes);
-    assert_has(&files, &[r#"env.FORWARDED_ALLOW_IPS = "*""#, "accessory.db has no backup"]);
+    assert_has(&files, &[r#"env.FORWARDED_ALLOW_IPS = "*""#]);
 }
 
 #[test]

@@ -103,7 +103,7 @@ fn of_data(volume: &VolumeName, target: &TargetName, problem: &DataProblem) -> (
         ),
         DataProblem::NoDestination => (
             format!("The data of {volume} has no copy off the cluster's machines"),
-            format!("it is on {target}, and its snapshots are only in the content store"),
+            format!("it is at risk: it is on {target}, and its snapshots are only on the servers"),
         ),
     }
 }

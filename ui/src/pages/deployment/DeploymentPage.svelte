@@ -39,6 +39,7 @@
     who,
   } from "../../text/format";
   import Addresses from "./Addresses.svelte";
+  import Data from "./Data.svelte";
   import Flags from "./Flags.svelte";
   import History from "./History.svelte";
   import Instances from "./Instances.svelte";
@@ -170,6 +171,7 @@
       {#if health.services.length > 0}<Services {pipeline} {environment} services={health.services} />{/if}
       <Metrics {pipeline} {environment} />
       <Accessories {pipeline} {environment} />
+      <Data {deployment} />
       {#if health.failure}
         <Card title="Unhealthy targets">
           <div class="padded stack tight">

@@ -1,7 +1,7 @@
 <!-- Lists the services of a deployment: how many instances serve, where they run, and where their data is. -->
 <script lang="ts">
   import ActionButton from "../../actions/ActionButton.svelte";
-  import { move, scale } from "../../actions/instances";
+  import { rebind, scale } from "../../actions/instances";
   import type { ServiceHealth } from "../../api/types";
   import Card from "../../components/Card.svelte";
   import Table from "../../components/Table.svelte";
@@ -31,7 +31,9 @@
           {#if service.data}<TargetNames targets={service.data} />{:else}–{/if}
         </td>
         <td class="end nowrap">
-          {#if service.data}<ActionButton action={move(pipeline, environment, service.name)} small />{/if}
+          {#if service.data && service.serving + service.starting < service.wanted}
+            <ActionButton action={rebind(pipeline, environment, service.name)} small />
+          {/if}
           {#if ownerOf(pipeline) === pipeline}<ActionButton action={scale(pipeline, environment, service)} small />{/if}
         </td>
       </tr>

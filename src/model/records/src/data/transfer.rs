@@ -24,6 +24,8 @@ pub struct Transfer {
     pub since: Timestamp,
     pub by: Principal,
     pub started_at: Timestamp,
+    /// When it began to stop instances, which is the start of the downtime.
+    pub stopped_at: Option<Timestamp>,
     /// The snapshot that `to` gets, and how much of its WAL. None until that is known.
     pub source: Option<(u64, Until)>,
     /// The moment that the data shows afterward. None for a move.

@@ -72,6 +72,7 @@ pub(super) fn new<T: Tables>(
         since: context.at,
         by: context.principal.clone(),
         started_at: context.at,
+        stopped_at: None,
         source: None,
         moment: None,
         application: None,
@@ -306,6 +307,9 @@ fn enter<T: Tables>(
     let Some(transfer) = &mut volume.transfer else { return Ok(()) };
     transfer.stage = stage;
     transfer.since = context.at;
+    if stage == Stage::StoppingUsers {
+        transfer.stopped_at = Some(context.at);
+    }
     let transfer = transfer.clone();
     let (from, to) = (transfer.from.index, transfer.to.index);
     let is_move = transfer.purpose == Purpose::Move;
