@@ -100,6 +100,8 @@ fn deployment_deploys_and_rolls_back_beside_others_that_exceed_a_frame_together(
 
     // The returning agent is sent all deployments at once, and the rollback is among them.
     wait_for_version(&dev, "1");
+    // The servers record connections once a second, so users can be faster.
+    dev.wait_until("the agent is back", |dev| dev.get("/v1/targets/web-1")["state"] == "connected");
     assert!(dev.ok(&["rollback", "hello"]).contains("production runs hello@1"));
     assert_eq!(traffic.stop().failures, Vec::<String>::new());
     assert!(!dev.log().contains("exceeds the frame limit"));
