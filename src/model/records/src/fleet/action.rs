@@ -65,8 +65,21 @@ pub enum EnvironmentAction {
     /// Brings the placement of a deployment up to date with its environment's targets:
     /// `environment.instances-moved`. Proposed by the leader.
     MoveInstances { name: EnvironmentName, pipeline: PipelineName },
+    /// Records that the database of an accessory now has the current version of `secret` as its
+    /// password, and restarts the application with it: `secret.granted`,
+    /// `environment.restart-requested`. The accessory keeps running. Proposed by users.
+    AdoptPassword {
+        name: EnvironmentName,
+        /// The accessory, such as `shop+db`.
+        pipeline: PipelineName,
+        secret: SecretName,
+        /// The version that was set in the database. Rejected unless it is the current one.
+        version: u32,
+        why: Option<String>,
+    },
     /// Takes the next step of a restart, if one is due: `environment.restart-advanced`,
-    /// `environment.restart-ended`. Proposed by the leader.
+    /// `environment.restart-ended`. Without a restart, begins one for the targets that hold an old
+    /// password. Proposed by the leader.
     AdvanceRestart {
         name: EnvironmentName,
         pipeline: PipelineName,

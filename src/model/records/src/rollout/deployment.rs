@@ -76,6 +76,21 @@ pub struct Rotation {
     pub allows_data_loss: bool,
 }
 
+/// The targets whose instances were started with a password that an accessory no longer has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct OldPassword {
+    pub targets: RoaringBitmap,
+    /// When the password last changed.
+    pub since: Timestamp,
+}
+
+impl OldPassword {
+    /// Whether no target holds an old password.
+    pub fn is_empty(&self) -> bool {
+        self.targets.is_empty()
+    }
+}
+
 /// A pipeline in an environment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Deployment {
@@ -139,6 +154,9 @@ pub struct Deployment {
     /// The rotation that waits for the open rollouts to end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
+    /// The targets that wait for a restart, because a password has changed.
+    #[serde(default, skip_serializing_if = "OldPassword::is_empty")]
+    pub old_password: OldPassword,
     /// Set from a restore until the state is known to be right. Meanwhile there is no `stable`
     /// release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -361,6 +379,7 @@ impl Deployment {
             rebooted_at: None,
             hold: None,
             rotation: None,
+            old_password: OldPassword::default(),
             detached: None,
             keepers: RoaringBitmap::new(),
             data_at_risk: RoaringBitmap::new(),

@@ -20,7 +20,7 @@ pub use self::{
     deployed::{accessories_of, deployments_of, deployments_with_accessories},
     deployment::{
         Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, HISTORY_MAX, PastRollout,
-        Quarantined, Rotation, default_goal, deployment_key, irreversible_since, running_rollback,
+        OldPassword, Quarantined, Rotation, default_goal, deployment_key, irreversible_since, running_rollback,
     },
     reason::{
         BlockReason, BlownFuse, CarriedCounts, EndReason, Evidence, FailureCause, PauseReason,

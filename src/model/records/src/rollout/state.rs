@@ -142,6 +142,9 @@ pub struct DeployOptions {
     pub lifts_hold: bool,
     /// The answers that the first deploy after a restore needs.
     pub consent: Option<Consent>,
+    /// For a rollback: its release gets the versions of secrets that the stable release has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_secrets: bool,
 }
 
 /// The settings that control how waves are changed and judged. They come from the pipeline file,

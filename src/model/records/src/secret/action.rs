@@ -2,9 +2,9 @@
 //! value.
 
 use serde::{Deserialize, Serialize};
-use swell_values::{ids::EnvironmentName, secret::SecretId, subject::Subject};
+use swell_values::{ids::{EnvironmentName, PipelineName}, secret::SecretId, subject::Subject};
 
-use super::{Content, Scope};
+use super::{Content, Scope, VersionId};
 
 /// Actions on secrets. Owners manage the secrets of their pipelines, and administrators the shared
 /// ones.
@@ -22,7 +22,8 @@ pub enum SecretAction {
         why: Option<String>,
     },
     /// Destroys a version, and emits `secret.version-revoked`. From then on, consumers get the
-    /// current version instead. The current version cannot be revoked.
+    /// current version instead. The current version cannot be revoked, and neither can one that an
+    /// accessory runs with.
     Revoke {
         #[serde(rename = "name")]
         id: SecretId,
@@ -46,6 +47,13 @@ pub enum SecretAction {
         /// The build, pipeline or cluster for which the value is read. None if a person reveals it.
         user: Option<Subject>,
         why: Option<String>,
+    },
+    /// Records which secrets of a pipeline contain the passwords of its accessories. Proposed by a
+    /// server, because only servers see the values.
+    RecordContents {
+        pipeline: PipelineName,
+        /// Pairs of a version and a password that it contains.
+        found: Vec<(VersionId, VersionId)>,
     },
 }
 

@@ -9,5 +9,5 @@ pub use self::{
     action::{NewVersion, SecretAction},
     rejection::{SecretRejection, Withheld},
     scope::{Purpose, Scope, matches_branch},
-    state::{Content, Entry, ReleaseSecrets, SealedValue, Secret, VaultReference, Version},
+    state::{Content, Entry, ReleaseSecrets, SealedValue, Secret, VaultReference, Version, VersionId},
 };

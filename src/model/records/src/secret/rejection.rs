@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    ids::{EnvironmentName, PipelineName},
+    ids::{DeploymentId, EnvironmentName, PipelineName},
     secret::SecretId,
 };
 
@@ -49,6 +49,10 @@ pub enum SecretRejection {
         "only an administrator may do this, because the pipeline's code would get secret `{0}`"
     )]
     Source(SecretId),
+    #[error(
+        "{accessory} runs with version {version} of secret `{name}`, so it cannot be revoked yet"
+    )]
+    OfAccessory { name: SecretId, version: u32, accessory: DeploymentId },
 }
 
 fn listed(withheld: &BTreeMap<String, Withheld>) -> String {
@@ -66,7 +70,7 @@ impl SecretRejection {
             Self::Withheld(_) | Self::Source(_) => "secret_refused",
             Self::NoVersion(..) => "no_such_version",
             Self::Current(..) => "current_version",
-            Self::InUse { .. } => "in_use",
+            Self::InUse { .. } | Self::OfAccessory { .. } => "in_use",
         }
     }
 }

@@ -1,6 +1,9 @@
 //! Records of secrets, of their sealed values, and of the versions with which releases run.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use serde::{Deserialize, Serialize};
 use swell_values::{
@@ -100,6 +103,16 @@ pub struct Version {
     pub by: Principal,
     pub created_at: Timestamp,
     pub revoked_at: Option<Timestamp>,
+    /// The passwords of accessories that a server has found in the value, as in a URL.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub contains: BTreeSet<VersionId>,
+}
+
+/// Names one version of one secret.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct VersionId {
+    pub secret: SecretId,
+    pub number: u32,
 }
 
 /// A reference to one field of one secret version in Vault's KV version 2 store.

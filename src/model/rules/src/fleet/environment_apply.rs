@@ -12,7 +12,7 @@ use swell_records::{
     token::grant::joined,
 };
 use swell_values::{
-    ids::{EnvironmentName, PipelineName},
+    ids::{DeploymentId, EnvironmentName, PipelineName},
     subject::Subject,
     units::{Amount, BasisPoints},
 };
@@ -21,7 +21,7 @@ use super::environment_changes::{remove, rename, set_members, undeploy};
 use crate::{
     authorization::shared_targets,
     context::{Context, invalid},
-    rollout::apply::{catch_up, reconfigure, restart, traffic},
+    rollout::apply::{catch_up, passwords, reconfigure, restart, traffic},
     workload::{
         labels::check_labels,
         placement::{self, departures},
@@ -59,6 +59,10 @@ pub(crate) fn apply<T: Tables>(
         }
         EnvironmentAction::MoveInstances { name, pipeline } => {
             move_instances(context, name, pipeline)
+        }
+        EnvironmentAction::AdoptPassword { name, pipeline, secret, version, why } => {
+            let accessory = DeploymentId::new(pipeline, name);
+            passwords::adopt(context, &accessory, secret, *version, why.as_ref())
         }
         EnvironmentAction::AdvanceRestart { name, pipeline, overdue } => {
             restart::advance(context, name, pipeline, overdue)

@@ -38,6 +38,6 @@ pub mod watch;
 pub mod way_back;
 
 pub use self::{
-    apply::reconfigure::reconfigurable,
+    apply::{passwords::check_password_change, reconfigure::reconfigurable},
     stage_clock::{Stage, StageClock},
 };

@@ -11,6 +11,7 @@ use swell_records::{
 
 use super::budget::{Budget, next_deploy};
 use crate::workload::{
+    assignment::assigned_sets,
     availability::batch_answers,
     precedence::{self, Activity},
 };
@@ -47,9 +48,10 @@ pub(crate) fn due_step<T: ReadTables>(
     // The restart waits for a target that is merely disconnected, because it will soon return or be
     // declared lost.
     let mut waiting = (&restart.waiting & &members) - lost_of(tables, &restart.waiting)?;
-    // A restart of a single target may have named a cordoned target on purpose.
+    // A restart of a single target may have named a cordoned target on purpose. A target with an
+    // old password would fail its users, so a cordon does not spare it.
     if restart.total > 1 {
-        waiting -= cordoned_of(tables, &waiting)?;
+        waiting -= cordoned_of(tables, &waiting)? - &deployment.old_password.targets;
     }
     if waiting.is_empty() {
         return end(if restart.restarted + answers.healthy.len() > 0 {
@@ -59,9 +61,14 @@ pub(crate) fn due_step<T: ReadTables>(
         });
     }
 
-    if let Some(hold) =
-        precedence::yields_to(deployment, Activity::Restart, next_deploy(tables, deployment)?)
-    {
+    // A deploy would leave most users on the old password for as long as its canary bakes, and an
+    // abort would send the others back to it.
+    let next = if waiting.is_disjoint(&deployment.old_password.targets) {
+        next_deploy(tables, deployment)?
+    } else {
+        Activity::QueuedDeploy
+    };
+    if let Some(hold) = precedence::yields_to(deployment, Activity::Restart, next) {
         // A rollout replaces the remaining instances too. Anything else only delays the restart.
         let is_rollout =
             matches!(hold.by, Activity::Rollback | Activity::Rollout | Activity::Deploy);
@@ -74,4 +81,23 @@ pub(crate) fn due_step<T: ReadTables>(
     let left = if broken.is_empty() { connected } else { broken };
     let batch = budget.batch(tables, deployment, &left)?;
     Ok((!batch.is_empty()).then_some(RestartStep::Batch(batch)))
+}
+
+/// The targets whose restart with a new password may begin now. A lost target gets its restart when
+/// it returns. One that would lose a database file waits for a person's restart.
+pub(crate) fn due_for_password<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<RoaringBitmap, TablesError> {
+    if deployment.old_password.is_empty()
+        || deployment.stable.is_none()
+        || deployment.open_restart().is_some()
+        || !precedence::allows(deployment, Activity::Restart)
+    {
+        return Ok(RoaringBitmap::new());
+    }
+    let members = members(tables, &deployment.environment)?;
+    let marked = (&deployment.old_password.targets & &members) - &deployment.data_at_risk;
+    let assigned = assigned_sets(deployment, None, &marked).into_values();
+    connected_of(tables, &assigned.fold(RoaringBitmap::new(), |all, targets| all | targets))
 }

@@ -2,7 +2,7 @@
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    fleet::{ObservedSets, lost_of, members},
+    fleet::{ObservedSets, connected_of, lost_of, members},
     rollout::Deployment,
     tables::{ReadTables, TablesError},
 };
@@ -19,6 +19,9 @@ pub(super) fn is_warm_enough<T: ReadTables>(
     deployment: &Deployment,
 ) -> Result<bool, TablesError> {
     let Some(split) = &deployment.split else { return Ok(false) };
+    if has_old_password(tables, deployment)? {
+        return Ok(false);
+    }
     let members = members(tables, &deployment.environment)?;
     let present = &members - lost_of(tables, &members)?;
 
@@ -32,4 +35,16 @@ pub(super) fn is_warm_enough<T: ReadTables>(
     let observed = ObservedSets::of(tables, &deployment.id(), &carriers)?;
     let ready = (observed.settled_on(Some(&split.old)) | &observed.warm).len();
     Ok(ready > 0 && ready * 100 >= observed.serving.len() * WARM_ENOUGH_PERCENT)
+}
+
+/// Whether a connected target still waits for its restart with a new password.
+pub(super) fn has_old_password<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<bool, TablesError> {
+    if deployment.old_password.is_empty() {
+        return Ok(false);
+    }
+    let waiting = &deployment.old_password.targets & members(tables, &deployment.environment)?;
+    Ok(!connected_of(tables, &waiting)?.is_empty())
 }

@@ -64,6 +64,7 @@ pub(super) fn secret(rejection: &SecretRejection) -> Vec<Remedy> {
         Current(name, _) => remedies![Manage::RotateSecret(name.clone())],
         InUse { .. } => remedies![Step::StopUsingSecret, Repeat::ForceSecretRemoval],
         Source(_) => remedies![Step::AskAdministrator],
+        OfAccessory { name, .. } => remedies![Look::SecretVersions(name.clone())],
     }
 }
 

@@ -25,7 +25,7 @@ use crate::{
 };
 
 const SCRIPT: DeployOptions =
-    DeployOptions { skips_bakes: false, lifts_hold: false, consent: None };
+    DeployOptions { skips_bakes: false, lifts_hold: false, consent: None, keeps_secrets: false };
 const PERSON: DeployOptions = DeployOptions { lifts_hold: true, ..SCRIPT };
 const NOW: DeployOptions = DeployOptions { skips_bakes: true, ..SCRIPT };
 

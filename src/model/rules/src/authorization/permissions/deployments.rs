@@ -60,6 +60,10 @@ impl<T: ReadTables> Proposer<'_, T> {
             EnvironmentAction::RotateSecret { name, pipeline, .. } => {
                 self.may_in(Permission::Deploy, name, pipeline)
             }
+            EnvironmentAction::AdoptPassword { name, pipeline, .. } => {
+                self.may_in(Permission::ManageSecrets, name, pipeline)?;
+                self.may_in(Permission::Restart, name, pipeline)
+            }
             EnvironmentAction::Create { .. }
             | EnvironmentAction::Edit { .. }
             | EnvironmentAction::Rename { .. }

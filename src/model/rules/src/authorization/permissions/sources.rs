@@ -172,6 +172,7 @@ impl<T: ReadTables> Proposer<'_, T> {
     pub(super) fn secret(&self, action: &SecretAction) -> Checked {
         match action {
             SecretAction::RecordRead { user: Some(_), .. } => self.reports(),
+            SecretAction::RecordContents { .. } => self.administers(),
             // The servers' token for Vault can read the values of all teams.
             SecretAction::Set {
                 version: Some(NewVersion { content: Content::Vault(_), .. }),

@@ -100,6 +100,9 @@ pub(super) fn apply<T: Tables>(
     if standing == Standing::Current && !wanted.force {
         return Err(AccessoryRejection::Unchanged(accessory.id()).into());
     }
+    if matches!(&standing, Standing::Pending(changes) if !changes.secrets.is_empty()) {
+        check_owner_can_follow(context, &accessory)?;
+    }
     if !wanted.consent.allows_empty_data {
         check_data(context.tables, &accessory, name, &source)?;
     }
@@ -130,6 +133,18 @@ fn check_idle<T: Tables>(
         (None, None) => return Ok(()),
     };
     Err(Rejection::Held { subject: Subject::Pipeline(accessory.pipeline.clone()), holder }.into())
+}
+
+/// Refuses new secrets while a rollout of the application runs. That rollout would hold up the
+/// restart with the new password, and could give users back to instances that have the old one.
+fn check_owner_can_follow<T: Tables>(
+    context: &Context<'_, T>,
+    accessory: &Deployment,
+) -> Result<(), RuleError> {
+    let owner = Deployment::load(context.tables, &accessory.id().owner())?;
+    let Some(rollout) = owner.running_rollout() else { return Ok(()) };
+    let subject = Subject::Pipeline(accessory.pipeline.clone());
+    Err(Rejection::Held { subject, holder: Subject::Rollout(rollout) }.into())
 }
 
 /// The release of the application from which a person wants the definition.

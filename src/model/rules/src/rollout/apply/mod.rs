@@ -10,6 +10,7 @@ mod event_reason;
 mod findings;
 mod forward;
 pub(crate) mod hold;
+pub(crate) mod passwords;
 mod progress;
 pub(crate) mod reconfigure;
 pub(crate) mod restart;
@@ -63,6 +64,13 @@ pub(crate) fn apply<T: Tables>(
                 }
             }
 
+            let kept_secrets = match purpose {
+                Purpose::Deploy => Default::default(),
+                Purpose::Rollback => {
+                    passwords::keep_secrets(context, environment, release, options.keeps_secrets)?
+                }
+            };
+
             let reason = StartReason::Requested(given(why.as_ref()));
             urgent::request(
                 context,
@@ -75,7 +83,7 @@ pub(crate) fn apply<T: Tables>(
                     is_forced: *force,
                     allows_data_loss,
                     by,
-                    kept_secrets: Default::default(),
+                    kept_secrets,
                 },
                 *options,
             )

@@ -30,7 +30,7 @@ use crate::{
     context::Context,
     workload::{
         precedence::{self, Activity},
-        secret::{lookup::Candidates, pins, versions::Pins},
+        secret::{access::after_rotation, lookup::Candidates, pins, versions::Pins},
     },
 };
 
@@ -174,10 +174,8 @@ fn roll_out_rotation<T: Tables>(
     let mut kept = pins::pinned(context, stable, environment)?;
     let mut is_outdated = false;
     for (id, pinned) in kept.iter().filter(|(id, _)| rotation.secrets.contains(&id.name)) {
-        let candidates =
-            Candidates::load(context.tables, Some(&stable.pipeline), id.name.as_str())?;
-        let current = candidates.current(Some(environment));
-        is_outdated |= !current.is_some_and(|current| current.is(Some((id, *pinned))));
+        let rotated = after_rotation(context.tables, stable, environment, id.name.as_str())?;
+        is_outdated |= rotated != Some((id.clone(), *pinned));
     }
     kept.retain(|id, _| !rotation.secrets.contains(&id.name));
     if !is_outdated {

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use roaring::RoaringBitmap;
 use swell_records::{
     event::{DataKey, EventKind},
-    fleet::{Target, cordoned_of, members},
+    fleet::{Target, connected_of, cordoned_of, members},
     rejection::{Rejection, RuleError},
     rollout::{Deployment, Healing, Restart, RestartState},
     tables::{Tables, key},
 };
 use swell_values::{
-    ids::{EnvironmentName, PipelineName, TargetName},
+    ids::{DeploymentId, EnvironmentName, PipelineName, TargetName},
     subject::Subject,
 };
 
@@ -21,7 +21,7 @@ use crate::{
     context::{Context, invalid},
     rollout::{
         healing,
-        restart_steps::{RestartStep, due_step},
+        restart_steps::{RestartStep, due_for_password, due_step},
     },
     workload::{
         assignment::assigned_sets,
@@ -84,6 +84,21 @@ pub(crate) fn request<T: Tables>(
         data_at_risk::check_restart(context.tables, &deployment, &waiting)?;
     }
     begin(context, deployment, waiting, target, why)
+}
+
+/// Begins a restart of the targets that hold an old password. Does nothing if there are none,
+/// or if the restart has to wait.
+pub(super) fn renew_passwords<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: &DeploymentId,
+) -> Result<(), RuleError> {
+    let deployment = Deployment::load(context.tables, id)?;
+    let waiting = due_for_password(context.tables, &deployment)?;
+    if !waiting.is_empty() {
+        let why = "the password of an accessory has changed".to_owned();
+        begin(context, deployment, waiting, None, Some(&why))?;
+    }
+    Ok(())
 }
 
 /// Begins a round of healing with some of `targets`. Does nothing if the next round may not begin
@@ -167,6 +182,8 @@ pub(crate) fn advance<T: Tables>(
     if let Some(step) = due_step(context.tables, &deployment, overdue)? {
         take_step(context, &mut deployment, step)?;
         context.put_deployment(&mut deployment)?;
+    } else {
+        renew_passwords(context, &deployment.id())?;
     }
     Ok(Subject::Environment(name.clone()))
 }
@@ -192,11 +209,16 @@ fn take_step<T: Tables>(
     let subject = Subject::Environment(deployment.environment.clone());
     let event = match step {
         RestartStep::Batch(batch) => {
+            deployment.old_password.targets -= &batch;
             restart.waiting -= &batch;
             restart.batch = batch;
             context.event(subject, EventKind::EnvironmentRestartAdvanced)
         }
         RestartStep::End(state) => {
+            if state == RestartState::Failed && !deployment.old_password.is_empty() {
+                // The new password may be the wrong one, so a person decides about the others.
+                deployment.old_password.targets -= connected_of(context.tables, &restart.waiting)?;
+            }
             restart.state = state;
             restart.waiting = RoaringBitmap::new();
             context

@@ -19,12 +19,12 @@ use swell_values::{
     subject::Subject,
 };
 
-use super::{catch_up::follow_stable, event_reason::EventReason, hold, traffic, unreached};
+use super::{catch_up::follow_stable, event_reason::EventReason, hold, restart, traffic, unreached};
 use crate::{
     artifact::duplicates,
     context::{Context, Draft},
     control_plane::detachment,
-    workload::{assignment::assigned_release, placement::rollouts::carriers, port_leases, task},
+    workload::{assignment::assigned_release, placement::rollouts::carriers, port_leases, secret::following::Follower, task},
 };
 
 /// Appends an event about `rollout`. The event names the pipeline, environment and release, so that
@@ -213,9 +213,26 @@ pub(super) fn end<T: Tables>(
         is_duplicate: false,
     };
     deployment.remember(past);
-    context.put_deployment(&mut deployment)?;
+    if end == RolloutState::Deployed && deployment.pipeline.is_accessory() {
+        put_accessory(context, &mut deployment)?;
+    } else {
+        context.put_deployment(&mut deployment)?;
+    }
     context.tables.delete::<OpenRollout>(&OpenRollout::of(&rollout).key())?;
     save(context, rollout)
+}
+
+/// Stores an accessory that has a new stable release. If that changes a password, the application's
+/// restart begins in the same command, before a deploy that has waited for the accessory can start.
+fn put_accessory<T: Tables>(
+    context: &mut Context<'_, T>,
+    accessory: &mut Deployment,
+) -> Result<(), RuleError> {
+    let application = accessory.id().owner();
+    let follower = Follower::before(context.tables, application.clone())?;
+    context.put_deployment(accessory)?;
+    follower.follow(context)?;
+    restart::renew_passwords(context, &application)
 }
 
 /// Keeps each target of `rollout` on the release that it is assigned now.
@@ -247,6 +264,9 @@ fn make_stable<T: Tables>(
     let members = members(context.tables, &rollout.environment)?;
     settle_left_out(context, deployment, rollout, &members)?;
     free_ports(context, deployment, rollout, &members)?;
+    // A rollout of the stable release leaves its instances running.
+    let is_new = deployment.stable.as_ref() != Some(&rollout.release);
+    let replaced = if is_new { rollout.sets.changed.clone() } else { RoaringBitmap::new() };
     deployment.stable = Some(rollout.release.clone());
     if rollout.purpose == Purpose::Deploy {
         for quarantined in &mut deployment.quarantined {
@@ -264,6 +284,9 @@ fn make_stable<T: Tables>(
     }
     hold::lift_after(context, deployment, rollout);
     traffic::complete(context, deployment, rollout)?;
+    if rollout.started_at > Some(deployment.old_password.since) {
+        deployment.old_password.targets -= replaced;
+    }
     let release = context.release(&rollout.release)?;
     task::lifecycle::confirm_migrations(context, &release, &rollout.environment)?;
     task::lifecycle::adopt_schedules(context, &release, &rollout.environment)

@@ -27,7 +27,7 @@ use swell_values::{
 
 use crate::{
     context::Context,
-    rollout::warm::is_warm_enough,
+    rollout::warm::{has_old_password, is_warm_enough},
     workload::precedence::{self, Activity},
 };
 
@@ -197,13 +197,14 @@ fn note_switch(deployment: &mut Deployment, now: Timestamp) {
 }
 
 /// Gives all traffic to the release of a rollout that has just been deployed, and keeps the old
-/// release warm.
+/// release warm, unless its instances hold an old password.
 pub(super) fn complete<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
     rollout: &RolloutHead,
 ) -> Result<(), RuleError> {
     let is_held = deployment.rollback.is_some();
+    let holds_old_password = has_old_password(context.tables, deployment)?;
     let Some(split) =
         deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held)
     else {
@@ -212,7 +213,7 @@ pub(super) fn complete<T: Tables>(
     let keep_warm =
         context.release(&rollout.release)?.file.deploy_to(&rollout.environment).keep_warm;
     enter(context, split, rollout.id, SplitPhase::Complete { until: context.at.plus(keep_warm) });
-    deployment.split.take_if(|_| keep_warm == Millis(0));
+    deployment.split.take_if(|_| keep_warm == Millis(0) || holds_old_password);
     note_switch(deployment, context.at);
     Ok(())
 }
@@ -269,6 +270,19 @@ pub(super) fn end_warm_time<T: Tables>(context: &mut Context<'_, T>, deployment:
         );
         event.data(DataKey::Pipeline, &deployment.pipeline).data(DataKey::Release, &split.old);
     }
+}
+
+/// Stops the old release of a deploy that has ended, even if a recheck has users on it.
+pub(super) fn drop_old_release<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+) {
+    if let Some(split) = &mut deployment.split
+        && let SplitPhase::Recheck { until, .. } = split.phase
+    {
+        enter(context, split, split.rollout, SplitPhase::Complete { until });
+    }
+    end_warm_time(context, deployment);
 }
 
 /// Stops the warm release that `rollout` left running. Does nothing if the split now belongs to

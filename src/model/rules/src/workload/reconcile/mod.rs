@@ -75,6 +75,7 @@ pub fn has_steps(deployment: &Deployment) -> bool {
     deployment.rotation.is_some()
         || deployment.transfer.is_some()
         || deployment.open_restart().is_some()
+        || !deployment.old_password.is_empty()
         || deployment.is_catching_up()
         || deployment.warm_until().is_some()
 }

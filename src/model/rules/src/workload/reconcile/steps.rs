@@ -11,7 +11,7 @@ use swell_values::units::{Millis, Timestamp};
 use crate::{
     rollout::{
         budget::{Budget, next_deploy},
-        restart_steps::due_step,
+        restart_steps::{due_for_password, due_step},
     },
     workload::precedence::{self, Activity},
 };
@@ -25,21 +25,27 @@ pub(super) fn rotation(deployment: &Deployment) -> Option<EnvironmentAction> {
     Some(EnvironmentAction::StartRotation { name, pipeline: deployment.pipeline.clone() })
 }
 
-/// Advances the restart, if a step is due. Its current batch began `waited` ago.
+/// Advances the restart, if a step is due. Its current batch began `waited` ago. Without a
+/// restart, begins the one that a new password needs.
 pub(crate) fn restart<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     waited: Millis,
 ) -> Result<Option<EnvironmentAction>, TablesError> {
-    let Some(restart) = deployment.open_restart() else { return Ok(None) };
+    let advance = |overdue| {
+        let name = deployment.environment.clone();
+        EnvironmentAction::AdvanceRestart { name, pipeline: deployment.pipeline.clone(), overdue }
+    };
+    let Some(restart) = deployment.open_restart() else {
+        let is_due = !due_for_password(tables, deployment)?.is_empty();
+        return Ok(is_due.then(|| advance(RoaringBitmap::new())));
+    };
     let is_late = Budget::of(tables, deployment)?.is_some_and(|budget| waited > budget.deadline);
     let overdue = if is_late { restart.batch.clone() } else { RoaringBitmap::new() };
     if due_step(tables, deployment, &overdue)?.is_none() {
         return Ok(None);
     }
-    let name = deployment.environment.clone();
-    let pipeline = deployment.pipeline.clone();
-    Ok(Some(EnvironmentAction::AdvanceRestart { name, pipeline, overdue }))
+    Ok(Some(advance(overdue)))
 }
 
 /// Lets further stragglers follow the stable release. Their last step began `waited` ago.

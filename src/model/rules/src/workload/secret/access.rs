@@ -11,7 +11,7 @@ use swell_records::{
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, deployment_key, deployments_with_accessories},
     secret::{
-        Content, Purpose, ReleaseSecrets, SealedValue, Secret, SecretRejection, Version, Withheld,
+        Content, Purpose, ReleaseSecrets, SealedValue, Secret, SecretRejection, Version, VersionId, Withheld,
         scope::Consumer,
     },
     tables::{ReadTables, TablesError, key},
@@ -24,7 +24,10 @@ use swell_values::{
     subject::Subject,
 };
 
-use super::lookup::{Candidates, Choice};
+use super::{
+    lookup::{Candidates, Choice},
+    passwords::Passwords,
+};
 use crate::authorization::access::{Permission, Resource, Rights, may_vouch};
 use crate::source::branches::is_ref_at_commit;
 
@@ -35,7 +38,18 @@ pub struct Granted {
     pub version: Version,
 }
 
+impl From<Choice<'_>> for Granted {
+    fn from(choice: Choice<'_>) -> Self {
+        Self { id: choice.id.clone(), version: choice.version.clone() }
+    }
+}
+
 impl Granted {
+    /// The secret and the number of the version.
+    pub fn version_id(&self) -> VersionId {
+        VersionId { secret: self.id.clone(), number: self.version.number }
+    }
+
     /// Reads the version's ciphertext, or its location in Vault.
     ///
     /// # Errors
@@ -192,14 +206,81 @@ pub(super) fn for_release<T: ReadTables>(
     environment: &EnvironmentName,
     record: &ReleaseSecrets,
 ) -> Result<Vec<Granted>, RuleError> {
+    grant_to_release(tables, release, record, environment, named_by(release))
+}
+
+/// Grants a release those of its secrets that are `wanted`.
+fn grant_to_release<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    record: &ReleaseSecrets,
+    environment: &EnvironmentName,
+    wanted: BTreeMap<&str, bool>,
+) -> Result<Vec<Granted>, RuleError> {
+    let record = with_passwords(tables, release, environment, record.clone())?;
     let consumer = Consumer::Service {
         pipeline: &release.id.pipeline,
         git_ref: record.git_ref.as_deref(),
         environment,
     };
-    grant(tables, named_by(release), consumer, |choice| {
+    grant(tables, wanted, consumer, |choice| {
         choice.is(record.pinned(environment, choice.id.name.as_str()))
     })
+}
+
+/// `record`, with its pins in `environment` corrected for the passwords of the accessories.
+pub(crate) fn with_passwords<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+    mut record: ReleaseSecrets,
+) -> Result<ReleaseSecrets, TablesError> {
+    if release.file.accessory.is_empty() {
+        return Ok(record);
+    }
+    let passwords = Passwords::of(tables, release, environment)?;
+    for name in named_by(release).into_keys() {
+        let candidates = Candidates::load(tables, Some(&release.id.pipeline), name)?;
+        let pin = record.pinned(environment, name);
+        let Some(chosen) = candidates.choose(Some(environment), |choice| choice.is(pin)) else {
+            continue;
+        };
+        if passwords.accessory_of(chosen).is_some() {
+            let given = passwords.correct(&candidates, chosen);
+            let pins = record.pins.entry(environment.clone()).or_default();
+            pins.retain(|id, _| id.name.as_str() != name);
+            pins.insert(given.id.clone(), given.version.number);
+        }
+    }
+    Ok(record)
+}
+
+/// The record of the release `id`, with the versions that new instances get in `environment`.
+pub(crate) fn given_to<T: ReadTables>(
+    tables: &T,
+    id: &ReleaseId,
+    environment: &EnvironmentName,
+) -> Result<ReleaseSecrets, TablesError> {
+    let record = ReleaseSecrets::load(tables, id)?;
+    match tables.get::<Release>(&release_key(id))? {
+        Some(release) => with_passwords(tables, &release, environment, record),
+        None => Ok(record),
+    }
+}
+
+/// The version of the secret `name` that a rotation would give the release `id`.
+pub(crate) fn after_rotation<T: ReadTables>(
+    tables: &T,
+    id: &ReleaseId,
+    environment: &EnvironmentName,
+    name: &str,
+) -> Result<Option<(SecretId, u32)>, TablesError> {
+    let candidates = Candidates::load(tables, Some(&id.pipeline), name)?;
+    let Some(mut current) = candidates.current(Some(environment)) else { return Ok(None) };
+    if let Some(release) = tables.get::<Release>(&release_key(id))? {
+        current = Passwords::of(tables, &release, environment)?.correct(&candidates, current);
+    }
+    Ok(Some((current.id.clone(), current.version.number)))
 }
 
 /// The releases that `deployment` assigns to any target now.
@@ -282,14 +363,7 @@ pub(crate) fn named_in<'s, T: ReadTables>(
         services.flat_map(|service| service.secrets.values()).map(SecretUse::name).collect();
     let mut wanted = named_by(release);
     wanted.retain(|name, _| names.contains(name));
-    let consumer = Consumer::Service {
-        pipeline: &release.id.pipeline,
-        git_ref: record.git_ref.as_deref(),
-        environment,
-    };
-    grant(tables, wanted, consumer, |choice| {
-        choice.is(record.pinned(environment, choice.id.name.as_str()))
-    })
+    grant_to_release(tables, release, record, environment, wanted)
 }
 
 /// A revoked version that a release has pinned, and the version that the release gets instead.
@@ -309,7 +383,7 @@ pub fn replacements<T: ReadTables>(
 ) -> Result<Vec<Replacement>, TablesError> {
     let mut found = Vec::new();
     for (id, pinned) in
-        ReleaseSecrets::load(tables, release)?.pins.remove(environment).unwrap_or_default()
+        given_to(tables, release, environment)?.pins.remove(environment).unwrap_or_default()
     {
         let pin = Some((&id, pinned));
         let candidates = Candidates::load(tables, Some(&release.pipeline), id.name.as_str())?;
@@ -360,7 +434,7 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
             let mut releases = assigned_releases(tables, &deployment)?;
             releases.extend(coming.iter().cloned());
             for release in releases {
-                let record = ReleaseSecrets::load(tables, &release)?;
+                let record = given_to(tables, &release, environment)?;
                 let pin = record.pinned(environment, name);
                 let Some((pinned, number)) = pin else { continue };
                 let version = (*pinned == secret.id).then_some(number);
@@ -371,7 +445,8 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
                 let counts = deployment.rollout.is_some()
                     || deployment.stable.as_ref() == Some(&release)
                     || coming.contains(&release);
-                let is_outdated = counts && !current.is_some_and(|current| current.is(pin));
+                let rotated = after_rotation(tables, &release, environment, name)?;
+                let is_outdated = counts && rotated != Some((pinned.clone(), number));
                 let stage = Stage::of(tables, &release, environment)?;
                 found.push((
                     stage,

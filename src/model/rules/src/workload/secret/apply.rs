@@ -9,9 +9,12 @@ use swell_records::{
     },
     tables::{Scan, Tables},
 };
-use swell_values::{ids::EnvironmentName, secret::SecretId, subject::Subject};
+use swell_values::{ids::{DeploymentId, EnvironmentName}, secret::SecretId, subject::Subject};
 
-use super::access::{check_still_allowed, existing, gets_value_of, usages};
+use super::{
+    access::{check_still_allowed, existing, gets_value_of, usages},
+    contents,
+};
 use crate::context::{Context, Draft, invalid};
 
 /// Maximum number of versions kept per entry, in addition to versions that are still in use. Older
@@ -67,6 +70,9 @@ pub(crate) fn apply<T: Tables>(
                 )
                 .why_given(why.as_ref());
             return Ok(Subject::Secret(id.clone()));
+        }
+        SecretAction::RecordContents { pipeline, found } => {
+            return contents::record(context, pipeline, found);
         }
     };
 
@@ -179,6 +185,7 @@ fn add_version<T: Tables>(
             by,
             created_at: context.at,
             revoked_at: None,
+            contains: Default::default(),
         },
     );
 
@@ -264,6 +271,7 @@ fn revoke<T: Tables>(
     why: Option<&String>,
 ) -> Result<Secret, RuleError> {
     let mut secret = existing(context.tables, id)?;
+    let running = usages(context.tables, &secret)?;
     let found = (secret.entries.iter_mut()).find_map(|entry| {
         entry.versions.iter_mut().enumerate().find(|(_, version)| version.number == number)
     });
@@ -273,6 +281,13 @@ fn revoke<T: Tables>(
     }
 
     if version.revoked_at.is_none() {
+        // It may be the only password that opens the database.
+        let mut users = running.into_iter().filter(|usage| usage.version == Some(number));
+        if let Some(usage) = users.find(|usage| usage.release.pipeline.is_accessory()) {
+            let accessory = DeploymentId::new(&usage.release.pipeline, &usage.environment);
+            let name = id.clone();
+            return Err(SecretRejection::OfAccessory { name, version: number, accessory }.into());
+        }
         version.revoked_at = Some(context.at);
         context.tables.delete::<SealedValue>(&SealedValue::key_of(id, number))?;
         context

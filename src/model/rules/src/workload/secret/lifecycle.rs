@@ -95,14 +95,14 @@ pub(crate) fn replace_pipeline<T: Tables>(
         check_new_name(context, successor)?;
     }
     for mut secret in shared_with(context.tables, pipeline)? {
-        replace_in_scopes(&mut secret, pipeline, successor);
+        replace_name(&mut secret, pipeline, successor);
         context.tables.put(&Secret { revision: context.index, ..secret })?;
     }
 
     for mut secret in owned_by(context.tables, pipeline)? {
         let former = secret.key();
         if let Some(successor) = successor {
-            replace_in_scopes(&mut secret, pipeline, Some(successor));
+            replace_name(&mut secret, pipeline, Some(successor));
             move_to(context, secret, successor)?;
         } else if !secret.entries.is_empty() {
             remove(context, &secret.id, None, true)?;
@@ -112,10 +112,20 @@ pub(crate) fn replace_pipeline<T: Tables>(
     Ok(())
 }
 
-fn replace_in_scopes(secret: &mut Secret, from: &PipelineName, to: Option<&PipelineName>) {
+/// Replaces or removes a pipeline in the scopes of `secret`, and in the passwords that it contains.
+fn replace_name(secret: &mut Secret, from: &PipelineName, to: Option<&PipelineName>) {
     for entry in &mut secret.entries {
         if entry.scope.pipelines.remove(from) {
             entry.scope.pipelines.extend(to.cloned());
+        }
+        for version in &mut entry.versions {
+            for mut password in std::mem::take(&mut version.contains) {
+                if password.secret.pipeline.as_ref() == Some(from) {
+                    let Some(to) = to else { continue };
+                    password.secret.pipeline = Some(to.clone());
+                }
+                version.contains.insert(password);
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 //! elsewhere.
 
 use swell_records::{
-    secret::{Entry, Secret, Version},
+    secret::{Entry, Secret, Version, VersionId},
     tables::{ReadTables, TablesError},
 };
 use swell_values::{
@@ -25,6 +25,10 @@ impl Choice<'_> {
     /// Whether this is the version that `pin` names.
     pub fn is(&self, pin: Option<(&SecretId, u32)>) -> bool {
         pin == Some((self.id, self.version.number))
+    }
+
+    pub fn version_id(&self) -> VersionId {
+        VersionId { secret: self.id.clone(), number: self.version.number }
     }
 }
 
@@ -71,6 +75,12 @@ impl Candidates {
         environment: Option<&EnvironmentName>,
         is_pinned: impl Fn(&Choice<'_>) -> bool,
     ) -> Option<Choice<'_>> {
+        let choices = self.choices(environment);
+        choices.iter().copied().find(is_pinned).or(choices.first().copied())
+    }
+
+    /// The unrevoked versions for `environment`, in the order in which [`Self::choose`] tries them.
+    pub fn choices(&self, environment: Option<&EnvironmentName>) -> Vec<Choice<'_>> {
         let mut choices = Vec::new();
         for wanted in [environment, None] {
             for secret in &self.0 {
@@ -82,7 +92,7 @@ impl Candidates {
                 }));
             }
         }
-        choices.iter().copied().find(is_pinned).or(choices.first().copied())
+        choices
     }
 
     /// The version that a new release gets.

@@ -17,7 +17,7 @@ use swell_values::{
 };
 
 use super::{
-    access::{Granted, Replacement, proven_ref, replacements},
+    access::{Granted, Replacement, given_to, proven_ref, replacements},
     versions::{Pins, decide},
 };
 use crate::{authorization::access::may_vouch, context::Context};
@@ -55,13 +55,13 @@ pub(crate) fn inherit_ref<T: Tables>(
     })?)
 }
 
-/// The versions that `release` has pinned in `environment`.
+/// The versions that `release` has pinned in `environment`, with the right passwords.
 pub(crate) fn pinned<T: Tables>(
     context: &Context<'_, T>,
     release: &ReleaseId,
     environment: &EnvironmentName,
 ) -> Result<Pins, RuleError> {
-    let mut record = ReleaseSecrets::load(&*context.tables, release)?;
+    let mut record = given_to(&*context.tables, release, environment)?;
     Ok(record.pins.remove(environment).unwrap_or_default())
 }
 

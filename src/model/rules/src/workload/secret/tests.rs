@@ -2,6 +2,7 @@
 
 mod branches;
 mod ownership;
+mod passwords;
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
