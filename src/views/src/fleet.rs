@@ -116,6 +116,7 @@ pub fn deployment_view<T: ReadTables>(
         maintenance: Maintenance::of(tables, &deployment.id())?.map(Into::into),
         kept_domains: domains.iter().filter(|domain| domain.is_kept()).count(),
         hold: deployment.hold.as_ref().map(Into::into),
+        old_password_targets: old_password_targets(tables, &deployment)?.len(),
         queued_secrets: deployment
             .rotation
             .iter()

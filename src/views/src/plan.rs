@@ -31,7 +31,9 @@ use swell_values::{
 };
 use swell_wire::{distribution::spread_time, routing::traffic::RecentTotals};
 
-use crate::{accessory::accessory_warnings, plan_traffic, targets::target_set};
+use crate::{
+    accessory::accessory_warnings, plan_traffic, secret::secret_warnings, targets::target_set,
+};
 
 /// The plan of a rollout of `release` to `environment`.
 pub fn plan_view<T: ReadTables>(
@@ -40,6 +42,7 @@ pub fn plan_view<T: ReadTables>(
     environment: &EnvironmentName,
     release: &Release,
     purpose: Purpose,
+    keeps_secrets: bool,
     recent: &RecentTotals,
 ) -> Result<PlanView, TablesError> {
     let plan = &planned.plan;
@@ -84,12 +87,12 @@ pub fn plan_view<T: ReadTables>(
         format!("the artifact of {size} reaches all targets in about {time}{when}")
     });
 
+    let mut warnings = warnings(tables, release, environment, purpose, irreversible.flatten())?;
+    warnings.extend(secret_warnings(tables, release, environment, purpose, keeps_secrets)?);
+
     Ok(PlanView {
         distribution,
-        warning: Some(
-            warnings(tables, release, environment, purpose, irreversible.flatten())?.join("; "),
-        )
-        .filter(|text| !text.is_empty()),
+        warning: Some(warnings.join("; ")).filter(|text| !text.is_empty()),
         checks: plan_traffic::checks(planned, &deploy, release, environment),
         capacity: stable
             .and_then(|stable| plan_traffic::capacity(planned, &deploy, release, &stable)),

@@ -2,14 +2,19 @@
 
 use swell_api::access::secret::{SecretEntryView, SecretUsageView, SecretVersionView, SecretView};
 use swell_records::{
-    rollout::RolloutHead,
+    release::Release,
+    rollout::{Deployment, Purpose, RolloutHead},
     secret::{Entry, Secret, Version},
     tables::{ReadTables, TablesError},
 };
 use swell_rules::{
     authorization::access::Visible,
-    workload::secret::access::{Replacement, Usage, replacements},
+    workload::secret::{
+        access::{Replacement, Usage, replacements},
+        versions::{SecretNote, notes},
+    },
 };
+use swell_values::ids::{DeploymentId, EnvironmentName};
 
 /// The part of `secret` that concerns visible pipelines. None if there is no such part.
 pub fn visible_part(secret: &Secret, visible: &Visible) -> Option<Secret> {
@@ -74,4 +79,30 @@ pub fn replaced_secrets<T: ReadTables>(
         )
     };
     Ok(replacements(tables, release, &rollout.environment)?.into_iter().map(sentence).collect())
+}
+
+/// One sentence for each secret that a rollout of `release` takes back to an older version, or
+/// gives it with a password that does not work.
+pub(crate) fn secret_warnings<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+    purpose: Purpose,
+    keeps_secrets: bool,
+) -> Result<Vec<String>, TablesError> {
+    let id = DeploymentId::new(&release.id.pipeline, environment);
+    let notes = notes(tables, release, &Deployment::load(tables, &id)?, keeps_secrets)?;
+    let remedy = match purpose {
+        Purpose::Rollback if !keeps_secrets => ", unless you add --keep-secrets",
+        Purpose::Rollback | Purpose::Deploy => "",
+    };
+    let sentence = |note| match note {
+        SecretNote::GoesBack { name, from, to } => {
+            format!("secret `{name}` goes back from version {from} to version {to}{remedy}")
+        }
+        SecretNote::LacksPassword { name, accessory } => {
+            format!("no version of secret `{name}` contains the password that {accessory} has")
+        }
+    };
+    Ok(notes.into_iter().map(sentence).collect())
 }

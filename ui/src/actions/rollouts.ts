@@ -100,9 +100,13 @@ export const rollBack = (pipeline: string, environment: string, release?: string
   danger: true,
   reason: "optional",
   plan: { pipeline, environment, release, rollback: true },
-  command: ({ plan }) => ["rollback", pipeline, "--env", environment, ...flag("--to", plan?.release)],
-  async run({ plan, why }, headers) {
-    const request = { pipeline, environment, to: plan!.release, why };
+  option: { label: "Keep the running versions of secrets" },
+  command: ({ plan, checked }) => [
+    ...["rollback", pipeline, "--env", environment, ...flag("--to", plan?.release)],
+    ...(checked ? ["--keep-secrets"] : []),
+  ],
+  async run({ plan, why, checked }, headers) {
+    const request = { pipeline, environment, to: plan!.release, why, keep_secrets: checked || undefined };
     return { go: to.rollout((await body(api.POST("/v1/rollbacks", { body: request, headers }))).id) };
   },
 });

@@ -1,7 +1,7 @@
 //! The API's view of accessories, and the request that applies a definition.
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, ServiceName};
+use swell_values::ids::{EnvironmentName, PipelineName, ReleaseId, SecretName, ServiceName};
 use utoipa::ToSchema;
 
 use super::DeploymentView;
@@ -84,4 +84,61 @@ pub struct CreateAccessoryRollout {
     /// data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_data_loss: bool,
+}
+
+/// A new password to store for an accessory that runs PostgreSQL. It has no `Debug`, so that no log
+/// can show the password.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreatePasswordChange {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pub pipeline: PipelineName,
+    /// Name of the accessory in the pipeline file.
+    #[schema(value_type = String)]
+    pub name: ServiceName,
+    /// Environment to change.
+    #[schema(value_type = String)]
+    pub environment: EnvironmentName,
+    /// The new password. Default: the one that is stored and not in use yet, or else a random one.
+    pub password: Option<String>,
+    /// Reason, recorded in the event log.
+    pub why: Option<String>,
+}
+
+/// A password that is stored, and that the database may not have yet.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PasswordChangeView {
+    /// Id of the secret, such as `shop/db_password`.
+    pub secret: String,
+    /// Version to set in the database.
+    pub version: u32,
+    /// The newest other versions. After an interrupted change, the database may have one of them.
+    pub other_versions: Vec<u32>,
+    /// Ids of the other secrets that contain the password, and now have a version with the new one.
+    pub containing: Vec<String>,
+    /// Port on which the database listens.
+    pub port: u16,
+}
+
+/// A password that has been set in the database of an accessory.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConfirmPasswordChange {
+    /// Name of the pipeline.
+    #[schema(value_type = String)]
+    pub pipeline: PipelineName,
+    /// Name of the accessory in the pipeline file.
+    #[schema(value_type = String)]
+    pub name: ServiceName,
+    /// Environment of the accessory.
+    #[schema(value_type = String)]
+    pub environment: EnvironmentName,
+    /// Name of the secret.
+    #[schema(value_type = String)]
+    pub secret: SecretName,
+    /// Version that the database has now. It must be the current one.
+    pub version: u32,
+    /// Reason, recorded in the event log.
+    pub why: Option<String>,
 }

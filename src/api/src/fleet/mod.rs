@@ -143,6 +143,9 @@ pub struct DeploymentView {
     pub queued_secrets: Vec<String>,
     /// How safe its data is. Null if it has no data that gets snapshots, and no running transfer.
     pub data: Option<DataSafetyView>,
+    /// Number of targets that wait for a restart, because an accessory's password has changed.
+    #[serde(default)]
+    pub old_password_targets: u64,
 }
 
 /// Rollout that has ended in this environment.

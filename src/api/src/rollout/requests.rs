@@ -27,6 +27,9 @@ pub struct CreatePlan {
     /// Plans a rollback.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rollback: bool,
+    /// Plans a rollback that keeps the running versions of secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_secrets: bool,
 }
 
 /// Settings to change.
@@ -111,6 +114,9 @@ pub struct CreateRollback {
     /// good release before the current one.
     #[schema(value_type = Option<String>)]
     pub to: Option<ReleaseId>,
+    /// Gives that release the versions of secrets that the stable release has, instead of its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_secrets: bool,
     /// Reason, recorded in the event log.
     pub why: Option<String>,
 }

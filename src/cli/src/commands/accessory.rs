@@ -1,6 +1,6 @@
 //! `swell accessory`: lists the databases and caches of a pipeline, and applies their changes.
 
-use super::{choose, finish, health, or_dash};
+use super::{choose, finish, health, or_dash, restart};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -8,7 +8,10 @@ use crate::{
     input::{parse, parse_optional},
     output::table,
 };
-use swell_api::fleet::accessory::{AccessoryView, CreateAccessoryRollout};
+use swell_api::fleet::{
+    DeploymentView,
+    accessory::{AccessoryView, CreateAccessoryRollout},
+};
 use swell_client::api;
 use swell_values::ids::{ACCESSORY_SEPARATOR, PipelineName};
 
@@ -113,7 +116,18 @@ async fn apply(context: &Context, args: ApplyArgs) -> Result<Exit> {
     };
 
     let rollout = client.send(api::create_accessory_rollout(&request)).await?;
-    finish::started(context, &client, rollout.convert(), &args.follow).await
+    let exit = finish::started(context, &client, rollout.convert(), &args.follow).await?;
+    if exit != Exit::Done || args.follow.detach {
+        return Ok(exit);
+    }
+
+    // With a new password, the change is complete only when the application has it too.
+    let mut all = choose::deployments(&client, Some(request.pipeline.as_str())).await?.into_iter();
+    let is_application = |view: &DeploymentView| {
+        view.pipeline == request.pipeline.as_str() && view.environment == environment
+    };
+    let Some(application) = all.find(|it| is_application(&it.view)) else { return Ok(exit) };
+    restart::follow_new_password(context, &client, application, args.follow.timeout).await
 }
 
 /// The pipeline in a name such as `shop` or `shop+db`.

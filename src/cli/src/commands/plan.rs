@@ -32,6 +32,9 @@ pub struct PlanArgs {
     /// Plan a rollback
     #[arg(long)]
     pub rollback: bool,
+    /// Plan a rollback that keeps the running versions of secrets
+    #[arg(long, requires = "rollback")]
+    pub keep_secrets: bool,
 }
 
 /// Runs `swell plan`.
@@ -47,6 +50,7 @@ pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
         environment: parse_optional(environment)?,
         release: parse_optional(release)?,
         rollback: args.rollback,
+        keep_secrets: args.keep_secrets,
     };
 
     let Answer { view: plan, value } = choose::plan(&client, request).await?;

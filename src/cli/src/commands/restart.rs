@@ -88,6 +88,41 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
     })
 }
 
+/// Follows the restart that gives an application a new password, if one is running or due.
+pub(super) async fn follow_new_password(
+    context: &Context,
+    client: &Client,
+    mut answer: Answer<DeploymentView>,
+    timeout: Option<Millis>,
+) -> Result<Exit> {
+    let is_open = |restart: &RestartView| restart.state == RestartState::Restarting;
+    let is_restarting = answer.view.restart.as_ref().is_some_and(is_open);
+    if is_restarting {
+        tokio::select! {
+            ended = follow(context, client, &mut answer) => ended?,
+            () = sleep(timeout.map_or(Duration::MAX, Millis::as_duration)) => {}
+            () = context.interrupt.pressed() => {}
+        }
+    }
+
+    let deployment = &answer.view;
+    let DeploymentView { pipeline, environment, .. } = deployment;
+    if let Some(restart) = deployment.restart.as_ref().filter(|_| is_restarting) {
+        context.output.progress(format!("{pipeline} in {environment}: {}", restart.summary));
+        if restart.state == RestartState::Failed {
+            let hint = format!("repair that, and run `swell restart {pipeline} -e {environment}`");
+            context.output.error_line(health::explanation(deployment, context.now_ms()) + &hint);
+            return Ok(Exit::Failed);
+        }
+        if is_open(restart) {
+            return Ok(Exit::TimedOut);
+        }
+    }
+    let Some(notice) = health::old_password(deployment) else { return Ok(Exit::Done) };
+    context.output.warn(notice);
+    Ok(Exit::TimedOut)
+}
+
 fn restart_of(deployment: &DeploymentView) -> Result<RestartView> {
     deployment.restart.clone().ok_or_else(superseded)
 }

@@ -22,6 +22,9 @@ pub struct RollbackArgs {
     /// Release to return to, as shop@11 or 11 [default: the last good one]
     #[arg(long, value_name = "RELEASE")]
     pub to: Option<String>,
+    /// Keep the running versions of secrets, instead of those that the release had
+    #[arg(long)]
+    pub keep_secrets: bool,
     /// Reason, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
@@ -40,6 +43,7 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
         environment: parse_optional(environment)?,
         release: parse_optional(to)?,
         rollback: true,
+        keep_secrets: args.keep_secrets,
     };
 
     let plan = choose::plan(&client, wanted).await?.view;
@@ -62,6 +66,7 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
         pipeline: parse(pipeline)?,
         environment: Some(parse(environment)?),
         to: Some(parse(&plan.release)?),
+        keep_secrets: args.keep_secrets,
         why: args.why,
     };
     let rollout = client.send(api::create_rollback(&request)).await?;

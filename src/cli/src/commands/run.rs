@@ -162,22 +162,34 @@ async fn send_input(context: &Context, client: &Client, id: &str) -> Infallible 
     });
 
     let mut offset = 0;
-    while let Some(mut chunk) = chunks.recv().await {
-        let is_last = chunk.is_empty();
-        loop {
-            let input = TaskInput { offset, data: STANDARD.encode(&chunk), last: is_last };
-            if let Ok(taken) = client.send(api::send_task_input(id, &input)).await {
-                let next = taken.view.next;
-                chunk.drain(..chunk.len().min(next.saturating_sub(offset) as usize));
-                offset = next;
-                if chunk.is_empty() {
-                    break;
-                }
-            }
-            tokio::time::sleep(context.pace.events_pause).await;
-        }
+    while let Some(chunk) = chunks.recv().await {
+        offset = send_chunk(context, client, id, offset, chunk).await;
     }
     std::future::pending().await
+}
+
+/// Sends `chunk` until the command has accepted it, and returns the offset of the next one. An
+/// empty chunk ends the input.
+pub(super) async fn send_chunk(
+    context: &Context,
+    client: &Client,
+    id: &str,
+    mut offset: u64,
+    mut chunk: Vec<u8>,
+) -> u64 {
+    let is_last = chunk.is_empty();
+    loop {
+        let input = TaskInput { offset, data: STANDARD.encode(&chunk), last: is_last };
+        if let Ok(taken) = client.send(api::send_task_input(id, &input)).await {
+            let next = taken.view.next;
+            chunk.drain(..chunk.len().min(next.saturating_sub(offset) as usize));
+            offset = next;
+            if chunk.is_empty() {
+                return offset;
+            }
+        }
+        tokio::time::sleep(context.pace.events_pause).await;
+    }
 }
 
 /// Puts the terminal in raw mode until this value is dropped. The command's own terminal then does

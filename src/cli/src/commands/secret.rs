@@ -540,14 +540,24 @@ fn is_accessory(pipeline: &str) -> bool {
     accessory::owner(pipeline) != pipeline
 }
 
-/// A line for each accessory that runs with an older version. No rotation restarts an accessory.
+/// A line for each accessory that runs with an older version, and for each application that waits
+/// for its accessory. No rotation restarts an accessory.
 fn pending_accessories(secret: &SecretView) -> Vec<String> {
     let mut lines = Vec::new();
     for (name, environment) in outdated(secret).into_iter().filter(|(name, _)| is_accessory(name)) {
         let apply = format!("swell accessory apply {name} --env {environment}");
         lines.push(format!(
-            "{name} keeps an older version until you run `{apply}`; a database also needs a new \
-             password set inside it, as with ALTER ROLE, and so does every secret with its URL"
+            "{name} keeps an older version until you run `{apply}`; first set the password inside \
+             the database, and in every secret with its URL; for PostgreSQL, `swell data \
+             rotate-password {name} --env {environment}` does all of that"
+        ));
+    }
+
+    let held = secret.usages.iter().flatten().filter(|usage| usage.held);
+    for (name, environment) in BTreeSet::from_iter(held.map(|it| (&it.pipeline, &it.environment))) {
+        lines.push(format!(
+            "{name} in {environment} keeps the password that its accessory runs with, and restarts \
+             by itself when that changes"
         ));
     }
     lines

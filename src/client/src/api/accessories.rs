@@ -2,7 +2,13 @@
 
 use crate::request::Request;
 use swell_api::{
-    fleet::accessory::{AccessoriesView, CreateAccessoryRollout},
+    fleet::{
+        DeploymentView,
+        accessory::{
+            AccessoriesView, ConfirmPasswordChange, CreateAccessoryRollout, CreatePasswordChange,
+            PasswordChangeView,
+        },
+    },
     rollout::RolloutView,
 };
 
@@ -14,4 +20,14 @@ pub fn list_accessories(name: &str) -> Request<AccessoriesView> {
 /// Starts the rollout of an accessory's definition.
 pub fn create_accessory_rollout(body: &CreateAccessoryRollout) -> Request<RolloutView> {
     Request::post("/v1/accessory-rollouts", &[]).json(body)
+}
+
+/// Stores a new password for PostgreSQL, and the secrets that contain it.
+pub fn create_password_change(body: &CreatePasswordChange) -> Request<PasswordChangeView> {
+    Request::post("/v1/password-changes", &[]).json(body)
+}
+
+/// Says that the database has its new password, which restarts the application.
+pub fn confirm_password_change(body: &ConfirmPasswordChange) -> Request<DeploymentView> {
+    Request::post("/v1/password-changes/confirm", &[]).json(body)
 }

@@ -26,7 +26,9 @@ pub use access::{
     list_secrets, list_tokens, remove_secret, renew_token, reveal_secret, revoke_secret_version,
     revoke_token, set_secret,
 };
-pub use accessories::{create_accessory_rollout, list_accessories};
+pub use accessories::{
+    confirm_password_change, create_accessory_rollout, create_password_change, list_accessories,
+};
 pub use builds::{
     cancel_build, create_build, get_build, get_build_log, get_build_log_excerpt, get_build_tests,
     list_builds, retry_build, verify_build,

@@ -2,7 +2,7 @@
 
 use axum::{Json, extract::State};
 
-use super::rollouts;
+use super::{password_search, rollouts};
 use crate::{
     app::{Answer, App, existing},
     auth::caller::Caller,
@@ -69,5 +69,8 @@ pub async fn apply(
     };
     let action = RolloutAction::ApplyAccessory(Box::new(request));
     let action = Action::with_data_loss(action, wanted.allow_data_loss);
+    // Secrets of version 0.2.0 were never searched, and the search after a `set` may have failed.
+    app.authorize(&caller, &action).await?;
+    password_search::run(&app, &wanted.pipeline).await?;
     rollouts::start(&app, caller, guards, action).await
 }

@@ -42,6 +42,8 @@ pub mod logs;
 pub mod members;
 pub mod new_errors;
 pub mod overview;
+pub mod password_changes;
+mod password_search;
 pub mod patches;
 pub mod people;
 pub mod permissions;

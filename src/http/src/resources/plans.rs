@@ -32,7 +32,7 @@ pub async fn create(
     State(app): State<App>,
     Body(wanted): Body<CreatePlan>,
 ) -> Result<Json<PlanView>, Problem> {
-    let CreatePlan { pipeline, environment, release, rollback } = wanted;
+    let CreatePlan { pipeline, environment, release, rollback, keep_secrets } = wanted;
     // A rollback does not analyze traffic, so its plan need not wait for other servers'
     // measurements.
     let recent = if rollback {
@@ -65,7 +65,15 @@ pub async fn create(
         let release = releases::of(view, &release)?;
         let pipeline: Option<Pipeline> = view.get(&key(pipeline.as_str()))?;
         Ok((
-            plan_view(view, &planned, &environment, &release, purpose, &recent)?,
+            plan_view(
+                view,
+                &planned,
+                &environment,
+                &release,
+                purpose,
+                rollback && keep_secrets,
+                &recent,
+            )?,
             pipeline,
             release.commit,
         ))

@@ -18,7 +18,8 @@ use swell_records::{
     rejection::Rejection,
     remedy::Look,
     rollout::{
-        Deployment, DeploymentByPipeline, Purpose, RolloutAction, default_goal, deployment_key,
+        DeployOptions, Deployment, DeploymentByPipeline, Purpose, RolloutAction, default_goal,
+        deployment_key,
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, key},
 };
@@ -44,7 +45,7 @@ pub async fn create(
     if let Some(outcome) = app.remembered(&guards).await? {
         return rollouts::started(&app, &outcome).await;
     }
-    let CreateRollback { pipeline, environment, to, why } = wanted;
+    let CreateRollback { pipeline, environment, to, keep_secrets, why } = wanted;
     let (environment, release) =
         app.read_latest(move |view| goal(view, &pipeline, environment, to)).await?;
     let (environment, release) = app
@@ -60,7 +61,7 @@ pub async fn create(
         why,
         if_plan: None,
         force: false,
-        options: Default::default(),
+        options: DeployOptions { keeps_secrets: keep_secrets, ..DeployOptions::default() },
     };
     rollouts::start(&app, caller, guards, action).await
 }

@@ -385,7 +385,12 @@ pub async fn create(
         why,
         if_plan,
         force,
-        options: DeployOptions { skips_bakes: now, lifts_hold: lift_hold, consent, keeps_secrets: false },
+        options: DeployOptions {
+            skips_bakes: now,
+            lifts_hold: lift_hold,
+            consent,
+            keeps_secrets: false,
+        },
     };
     start(&app, caller, guards, Action::with_data_loss(action, allow_data_loss)).await
 }

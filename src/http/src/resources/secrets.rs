@@ -5,6 +5,7 @@ use axum::{Json, extract::State};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
 
+use super::password_search;
 use crate::{
     app::{Answer, App},
     auth::{caller::Caller, rights::CallerRights},
@@ -134,6 +135,7 @@ pub async fn set(
         )
         .await?;
 
+    password_search::run_for_users(&app, &id).await;
     Ok(shown(&app, id, Visible::ALL).await?.after(&outcome).created(location))
 }
 

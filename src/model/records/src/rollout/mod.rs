@@ -19,8 +19,9 @@ pub use self::{
     aggregate::Rollout,
     deployed::{accessories_of, deployments_of, deployments_with_accessories},
     deployment::{
-        Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, HISTORY_MAX, PastRollout,
-        OldPassword, Quarantined, Rotation, default_goal, deployment_key, irreversible_since, running_rollback,
+        Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, HISTORY_MAX, OldPassword,
+        PastRollout, Quarantined, Rotation, default_goal, deployment_key, irreversible_since,
+        running_rollback,
     },
     reason::{
         BlockReason, BlownFuse, CarriedCounts, EndReason, Evidence, FailureCause, PauseReason,

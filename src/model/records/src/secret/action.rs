@@ -2,7 +2,11 @@
 //! value.
 
 use serde::{Deserialize, Serialize};
-use swell_values::{ids::{EnvironmentName, PipelineName}, secret::SecretId, subject::Subject};
+use swell_values::{
+    ids::{EnvironmentName, PipelineName},
+    secret::SecretId,
+    subject::Subject,
+};
 
 use super::{Content, Scope, VersionId};
 

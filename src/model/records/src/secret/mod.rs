@@ -9,5 +9,7 @@ pub use self::{
     action::{NewVersion, SecretAction},
     rejection::{SecretRejection, Withheld},
     scope::{Purpose, Scope, matches_branch},
-    state::{Content, Entry, ReleaseSecrets, SealedValue, Secret, VaultReference, Version, VersionId},
+    state::{
+        Content, Entry, ReleaseSecrets, SealedValue, Secret, VaultReference, Version, VersionId,
+    },
 };

@@ -19,7 +19,7 @@ pub(super) fn is_warm_enough<T: ReadTables>(
     deployment: &Deployment,
 ) -> Result<bool, TablesError> {
     let Some(split) = &deployment.split else { return Ok(false) };
-    if has_old_password(tables, deployment)? {
+    if !old_password_targets(tables, deployment)?.is_empty() {
         return Ok(false);
     }
     let members = members(tables, &deployment.environment)?;
@@ -37,14 +37,14 @@ pub(super) fn is_warm_enough<T: ReadTables>(
     Ok(ready > 0 && ready * 100 >= observed.serving.len() * WARM_ENOUGH_PERCENT)
 }
 
-/// Whether a connected target still waits for its restart with a new password.
-pub(super) fn has_old_password<T: ReadTables>(
+/// The connected targets that still wait for their restart with a new password.
+pub fn old_password_targets<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
-) -> Result<bool, TablesError> {
+) -> Result<RoaringBitmap, TablesError> {
     if deployment.old_password.is_empty() {
-        return Ok(false);
+        return Ok(RoaringBitmap::new());
     }
     let waiting = &deployment.old_password.targets & members(tables, &deployment.environment)?;
-    Ok(!connected_of(tables, &waiting)?.is_empty())
+    connected_of(tables, &waiting)
 }

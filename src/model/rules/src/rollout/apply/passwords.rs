@@ -112,7 +112,8 @@ pub(crate) fn adopt<T: Tables>(
     // An open rollout has pinned versions of its own, which would replace this one.
     precedence::check(&database, Activity::Rotation)?;
     let Some(current) = change.versions.first().filter(|it| it.version.number == version) else {
-        let why = format!("`{secret}` has a newer version than {version}; change the password again");
+        let why =
+            format!("`{secret}` has a newer version than {version}; change the password again");
         return Err(invalid("version", why));
     };
 

@@ -19,12 +19,17 @@ use swell_values::{
     subject::Subject,
 };
 
-use super::{catch_up::follow_stable, event_reason::EventReason, hold, restart, traffic, unreached};
+use super::{
+    catch_up::follow_stable, event_reason::EventReason, hold, restart, traffic, unreached,
+};
 use crate::{
     artifact::duplicates,
     context::{Context, Draft},
     control_plane::detachment,
-    workload::{assignment::assigned_release, placement::rollouts::carriers, port_leases, secret::following::Follower, task},
+    workload::{
+        assignment::assigned_release, placement::rollouts::carriers, port_leases,
+        secret::following::Follower, task,
+    },
 };
 
 /// Appends an event about `rollout`. The event names the pipeline, environment and release, so that

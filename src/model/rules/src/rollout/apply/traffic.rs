@@ -27,7 +27,7 @@ use swell_values::{
 
 use crate::{
     context::Context,
-    rollout::warm::{has_old_password, is_warm_enough},
+    rollout::warm::{is_warm_enough, old_password_targets},
     workload::precedence::{self, Activity},
 };
 
@@ -204,7 +204,7 @@ pub(super) fn complete<T: Tables>(
     rollout: &RolloutHead,
 ) -> Result<(), RuleError> {
     let is_held = deployment.rollback.is_some();
-    let holds_old_password = has_old_password(context.tables, deployment)?;
+    let holds_old_password = !old_password_targets(context.tables, deployment)?.is_empty();
     let Some(split) =
         deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held)
     else {

@@ -11,8 +11,8 @@ use swell_records::{
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, deployment_key, deployments_with_accessories},
     secret::{
-        Content, Purpose, ReleaseSecrets, SealedValue, Secret, SecretRejection, Version, VersionId, Withheld,
-        scope::Consumer,
+        Content, Purpose, ReleaseSecrets, SealedValue, Secret, SecretRejection, Version, VersionId,
+        Withheld, scope::Consumer,
     },
     tables::{ReadTables, TablesError, key},
     task::{TaskRun, Trigger},
@@ -410,6 +410,8 @@ pub struct Usage {
     /// Whether a new release would get a different version. False for a release that runs only on
     /// retained targets, because no rollout would change those targets.
     pub is_outdated: bool,
+    /// Whether an accessory's password keeps the current version from the release.
+    pub is_held: bool,
 }
 
 /// Lists the releases that pin `secret` and are either running or waiting for their rollout. Only
@@ -447,10 +449,17 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
                     || coming.contains(&release);
                 let rotated = after_rotation(tables, &release, environment, name)?;
                 let is_outdated = counts && rotated != Some((pinned.clone(), number));
+                let is_held = rotated != current.map(|it| (it.id.clone(), it.version.number));
                 let stage = Stage::of(tables, &release, environment)?;
                 found.push((
                     stage,
-                    Usage { environment: environment.clone(), release, version, is_outdated },
+                    Usage {
+                        environment: environment.clone(),
+                        release,
+                        version,
+                        is_outdated,
+                        is_held,
+                    },
                 ));
             }
         }

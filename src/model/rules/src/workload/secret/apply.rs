@@ -9,7 +9,11 @@ use swell_records::{
     },
     tables::{Scan, Tables},
 };
-use swell_values::{ids::{DeploymentId, EnvironmentName}, secret::SecretId, subject::Subject};
+use swell_values::{
+    ids::{DeploymentId, EnvironmentName},
+    secret::SecretId,
+    subject::Subject,
+};
 
 use super::{
     access::{check_still_allowed, existing, gets_value_of, usages},

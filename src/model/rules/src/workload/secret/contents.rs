@@ -14,7 +14,9 @@ use swell_values::{
     subject::Subject,
 };
 
-use super::{access::Granted, following::Follower, lookup::Candidates, passwords::for_each_running};
+use super::{
+    access::Granted, following::Follower, lookup::Candidates, passwords::for_each_running,
+};
 use crate::context::Context;
 
 /// Maximum number of versions that one comparison opens.
@@ -141,7 +143,8 @@ pub fn password_change<T: ReadTables>(
     };
     let versions = candidates.choices(environment).into_iter().map(Granted::from).collect();
 
-    let names = BTreeSet::from_iter(secrets_of(tables, &pipeline)?.into_iter().map(|it| it.id.name));
+    let names =
+        BTreeSet::from_iter(secrets_of(tables, &pipeline)?.into_iter().map(|it| it.id.name));
     let is_password = |part: &VersionId| {
         part.secret.name.as_str() == name
             && part.secret.pipeline.as_ref().is_none_or(|owner| *owner == pipeline)

@@ -35,7 +35,8 @@ const DATABASE: &str = "[accessory.db]\ncommand = ['v1']\nports.sql = 5432\ndata
     secrets.PASSWORD = 'password'\n";
 
 fn file(accessory: &str) -> PipelineFile {
-    PipelineFile::parse(&format!("{}\n{accessory}", FILE.replace("[service.web]", SECRETS))).unwrap()
+    PipelineFile::parse(&format!("{}\n{accessory}", FILE.replace("[service.web]", SECRETS)))
+        .unwrap()
 }
 
 fn version(secret: &str, number: u32) -> VersionId {
@@ -67,7 +68,9 @@ fn set_password_and_url(world: &mut World) {
 fn settle(world: &mut World) {
     for _ in 0..6 {
         for id in OpenRollout::all(&world.tables).unwrap() {
-            world.drive(id);
+            if world.drive(id) == "checks" {
+                world.complete(id);
+            }
         }
         (0..2).for_each(|target| world.report_all(target, Progress::Healthy));
         for action in world.due_actions() {
@@ -153,7 +156,12 @@ fn new_password_reaches_the_application_only_with_its_accessory() {
     set_password_and_url(&mut world);
     for secret in ["password", "url"] {
         let (environment, pipeline, secret) = (name("production"), name("shop"), name(secret));
-        world.ok(EnvironmentAction::RotateSecret { name: environment, pipeline, secret, why: None });
+        world.ok(EnvironmentAction::RotateSecret {
+            name: environment,
+            pipeline,
+            secret,
+            why: None,
+        });
     }
     assert_eq!(world.deployment().next, None);
     deploy(&mut world, 3, DATABASE);
@@ -314,7 +322,7 @@ fn adopted_password_restarts_the_application_and_not_the_database() {
 fn restart_comes_before_a_waiting_deploy_and_reaches_cordoned_targets() {
     let mut world = running(DATABASE);
     set_password_and_url(&mut world);
-    world.ok(FleetAction::Cordon { name: name("web-1"), why: None });
+    world.ok(FleetAction::Cordon { name: name("web-1"), why: "disk".into() });
     world.ok(World::applying("db", |_| ()));
     let waiting = request(&mut world, 3, DATABASE);
     let applying = world.accessory("db").next.unwrap();
