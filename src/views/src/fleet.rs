@@ -15,7 +15,7 @@ use swell_records::{
     rollout::{Deployment, PastRollout, Quarantined, default_goal},
     tables::{ReadTables, TablesError},
 };
-use swell_rules::control_plane::detachment::Comparison;
+use swell_rules::{control_plane::detachment::Comparison, rollout::old_password_targets};
 use swell_wire::routing::traffic::RecentTotals;
 
 use crate::{

@@ -52,6 +52,7 @@ pub fn secret_view(secret: Secret, usages: Option<Vec<Usage>>) -> SecretView {
         release: usage.release.to_string(),
         version: usage.version,
         outdated: usage.is_outdated,
+        held: usage.is_held,
     };
 
     let usages = usages.map(|usages| usages.into_iter().map(usage).collect());

@@ -119,6 +119,10 @@ pub struct SecretUsageView {
     pub version: Option<u32>,
     /// Whether a reconfiguration would bring a newer version, even if it changed no setting.
     pub outdated: bool,
+    /// Whether the release cannot get the current version, because its accessory has another
+    /// password.
+    #[serde(default)]
+    pub held: bool,
 }
 
 /// The sentence for an event about a version of a secret.

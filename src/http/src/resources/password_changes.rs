@@ -77,7 +77,8 @@ pub async fn create(
         app.authorize(&caller, &action.clone().into()).await?;
     }
     for action in actions {
-        app.propose(caller.clone(), Guards::default(), action).await?;
+        let unguarded = Guards { idempotency_key: None, fingerprint: None, if_revision: None };
+        app.propose(caller.clone(), unguarded, action).await?;
     }
     password_search::run(&app, &pipeline).await?;
 

@@ -269,8 +269,13 @@ fn rollout_that_waits_counts_as_a_use_of_the_version_that_it_pins() {
     });
 
     world.ok(set(None, shop()));
-    let outdated =
-        Usage { environment: name("production"), release, version: Some(1), is_outdated: true };
+    let outdated = Usage {
+        environment: name("production"),
+        release,
+        version: Some(1),
+        is_outdated: true,
+        is_held: false,
+    };
     assert_eq!(usages(&world.tables, &world.get(key("db"))).unwrap(), [outdated]);
     assert_eq!(
         world.refused(SecretAction::Remove { id: name("db"), environment: None, force: false }),

@@ -4,7 +4,7 @@
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
     fleet::{
-        EnvironmentAction, FleetAction,
+        EnvironmentAction, FleetAction, Target,
         observation::{AssignedBy, Progress},
     },
     release::{Release, release_key},
@@ -32,7 +32,7 @@ use crate::{
 
 const SECRETS: &str = "[service.web]\nsecrets = { KEY = 'key', PW = 'password', URL = 'url' }";
 const DATABASE: &str = "[accessory.db]\ncommand = ['v1']\nports.sql = 5432\ndata = ['rows']\n\
-    secrets.PASSWORD = 'password'\n";
+    backup = false\nsecrets.PASSWORD = 'password'\n";
 
 fn file(accessory: &str) -> PipelineFile {
     PipelineFile::parse(&format!("{}\n{accessory}", FILE.replace("[service.web]", SECRETS)))
@@ -230,7 +230,7 @@ fn url_that_is_set_late_restarts_the_application_again() {
 
 #[test]
 fn rollback_of_an_accessory_takes_its_password_back_only_if_it_has_no_data() {
-    let cache = DATABASE.replace("data = ['rows']\n", "");
+    let cache = DATABASE.replace("data = ['rows']\nbackup = false\n", "");
     for (accessory, expected) in [(DATABASE, [1, 2, 2]), (&cache, [1, 1, 1])] {
         let mut world = running(accessory);
         let first = world.accessory("db").stable.unwrap();
@@ -322,7 +322,9 @@ fn adopted_password_restarts_the_application_and_not_the_database() {
 fn restart_comes_before_a_waiting_deploy_and_reaches_cordoned_targets() {
     let mut world = running(DATABASE);
     set_password_and_url(&mut world);
-    world.ok(FleetAction::Cordon { name: name("web-1"), why: "disk".into() });
+    let home = world.accessory("db").placement.data.values().next().unwrap().order[0];
+    let other: Target = world.get(key(1 - home));
+    world.ok(FleetAction::Cordon { name: other.info.name, why: "disk".into() });
     world.ok(World::applying("db", |_| ()));
     let waiting = request(&mut world, 3, DATABASE);
     let applying = world.accessory("db").next.unwrap();
