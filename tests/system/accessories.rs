@@ -1,6 +1,7 @@
 //! Accessories: a database beside an application, which its deploys leave alone.
 
 mod full;
+mod passwords;
 
 use std::fs;
 

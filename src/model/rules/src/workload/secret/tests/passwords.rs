@@ -326,8 +326,9 @@ fn restart_comes_before_a_waiting_deploy_and_reaches_cordoned_targets() {
     let other: Target = world.get(key(1 - home));
     world.ok(FleetAction::Cordon { name: other.info.name, why: "disk".into() });
     world.ok(World::applying("db", |_| ()));
-    let waiting = request(&mut world, 3, DATABASE);
     let applying = world.accessory("db").next.unwrap();
+    world.begin(applying);
+    let waiting = request(&mut world, 3, DATABASE);
     world.drive(applying);
     assert_eq!(world.drive(waiting), "restart");
 
