@@ -18,12 +18,12 @@ use crate::{
         attempts, audit, authority, backup, blobs, builds, caches, certificates, cluster, commits,
         conditions, dashboard, discovery, distribution, domains, environments, events, flags,
         fleet_map, forges, gateways, git, grants, health, hooks, image_pulls, images, instances,
-        joins, lifecycle, log_excerpts, log_lines, logs, members, new_errors, overview, password_changes, patches,
-        people, permissions, pipelines, placements, plans, previews, protections, provenance,
-        reconfigurations, registries, releases, repositories, restarts, rollbacks, rollouts,
-        runners, secret_deliveries, secrets, service_history, service_logs, sessions, sign_in,
-        single_sign_on, targets, task_attempts, tasks, teams, test_results, tokens, triggers,
-        volume_content, volume_work, volumes, why,
+        joins, lifecycle, log_excerpts, log_lines, logs, members, new_errors, overview,
+        password_changes, patches, people, permissions, pipelines, placements, plans, previews,
+        protections, provenance, reconfigurations, registries, releases, repositories, restarts,
+        rollbacks, rollouts, runners, secret_deliveries, secrets, service_history, service_logs,
+        sessions, sign_in, single_sign_on, targets, task_attempts, tasks, teams, test_results,
+        tokens, triggers, volume_content, volume_work, volumes, why,
     },
 };
 use swell_rules::authorization::access::Permission as P;

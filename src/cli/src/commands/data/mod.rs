@@ -6,11 +6,13 @@
 //! - `transfers`: `restore`, `move` and `cancel`
 //! - `files`: `import` and `export`
 //! - `rebind`: `reset` and `confirm`, which copy nothing
+//! - `password`: `rotate-password`
 //! - `wait`: follows a snapshot or a transfer until it ends
 //! - `safety`: what `swell status` and `swell doctor` say about data
 
 mod files;
 mod list;
+mod password;
 mod rebind;
 pub(super) mod safety;
 mod select;
@@ -46,6 +48,8 @@ pub enum DataCommand {
     Export(files::ExportArgs),
     /// Deletes one snapshot of a volume, or all of them
     Rm(snapshots::RemoveArgs),
+    /// Changes the password of a PostgreSQL accessory, and restarts the application with it
+    RotatePassword(password::RotatePasswordArgs),
     /// Starts a service without its data, if that is lost
     Reset(rebind::ResetArgs),
     /// Confirms that a target already has a service's current data, and starts the service there
@@ -63,6 +67,7 @@ pub async fn run(context: &Context, command: DataCommand) -> Result<Exit> {
         DataCommand::Cancel(args) => transfers::cancel(context, args).await,
         DataCommand::Import(args) => files::import(context, args).await,
         DataCommand::Export(args) => files::export(context, args).await,
+        DataCommand::RotatePassword(args) => password::rotate(context, args).await,
         DataCommand::Rm(args) => snapshots::remove(context, args).await,
         DataCommand::Reset(args) => rebind::reset(context, args).await,
         DataCommand::Confirm(args) => rebind::confirm(context, args).await,
