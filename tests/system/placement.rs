@@ -2,7 +2,7 @@
 
 mod full;
 
-use std::{collections::BTreeSet, fs, process::Command};
+use std::{collections::BTreeSet, fs};
 
 use serde_json::Value;
 
@@ -195,23 +195,16 @@ fn data_stays_on_a_drained_target_until_a_person_moves_it() {
     let status = store.ok("status store");
     assert!(status.contains("down 0/1") && status.contains("which is drained"), "{status}");
 
-    // The person has not copied anything yet.
+    // The person is wrong about where the data is.
     store.assert_refused(&moving, "is missing");
     assert_eq!(store.rows(), None);
 
-    let data = store.client.data().join("services");
-    let copied = Command::new("cp").arg("-aT").args([data.join(&old), data.join(new)]).status();
-    assert!(copied.unwrap().success());
-
-    // The service has another user on the new target, and the hint says what to do about that.
-    let mut chown = None;
-    servers.wait_until("the hint has a command", |_| {
-        let failure = store.health()["failure"].to_string();
-        chown = failure.split('`').find(|part| part.starts_with("chown")).map(str::to_owned);
-        chown.is_some()
-    });
-    assert!(Command::new("sh").args(["-c", &chown.unwrap()]).status().unwrap().success());
+    // The data is still where it was, and a move takes it off the drained target.
     store.ok(&format!("fleet uncordon {old}"));
+    store.ok(&format!("data confirm store --service web --on {old} --yes"));
+    assert_eq!(store.wait_for_instances(1), [old.as_str()]);
+    store.ok(&format!("fleet drain {old} --yes --allow-outage"));
+    store.ok(&format!("data move store --to {new} --yes"));
     assert_eq!(store.wait_for_instances(1), [new]);
     assert_eq!(store.rows(), Some(vec![1, 2]));
 }
