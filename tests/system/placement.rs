@@ -204,7 +204,7 @@ fn data_stays_on_a_drained_target_until_a_person_moves_it() {
     store.ok(&format!("data confirm store --service web --on {old} --yes"));
     assert_eq!(store.wait_for_instances(1), [old.as_str()]);
     store.ok(&format!("fleet drain {old} --yes --allow-outage"));
-    store.ok(&format!("data move store --to {new} --yes"));
+    store.ok(&format!("data move store --to {new}"));
     assert_eq!(store.wait_for_instances(1), [new]);
     assert_eq!(store.rows(), Some(vec![1, 2]));
 }
