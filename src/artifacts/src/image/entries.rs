@@ -116,7 +116,7 @@ impl<R: Read> Read for Metered<R> {
         self.total += count as u64;
         let left = self.allowed.get().checked_sub(count as u64);
         self.allowed
-            .set(left.ok_or_else(|| io::Error::other("a header of the tar exceeds 2 MiB"))?);
+            .set(left.ok_or_else(|| io::Error::other("the headers of an entry exceed 2 MiB"))?);
         if let Some(headers) = self.headers.borrow_mut().as_mut() {
             headers.extend_from_slice(&buffer[..count]);
         }

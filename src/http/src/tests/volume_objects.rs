@@ -13,7 +13,7 @@ use super::{
 use swell_records::{
     data::{DataAction, JobReport, Method as Way, Moment, RestoreRequest, Volume, Work},
     event::EventKind,
-    fleet::FleetAction,
+    fleet::{EnvironmentAction, FleetAction},
 };
 use swell_rules::testing::{agent_grant, info};
 use swell_snapshots::{
@@ -70,6 +70,8 @@ impl Site {
         let deploy =
             json!({ "pipeline": "shop", "environment": "production", "release": build["release"] });
         carry_out(&server, server.done("/v1/rollouts", deploy).await["id"].as_str().unwrap()).await;
+        let (production, pipeline) = (name("production"), name("shop"));
+        server.apply(EnvironmentAction::MoveInstances { name: production, pipeline }).await;
         let deployment = DeploymentId::new(&name("shop"), &name("production"));
         server.apply(DataAction::Advance { deployment: deployment.clone() }).await;
 
