@@ -2,7 +2,7 @@
 //!
 //! The stream is cut where its content says, so a change alters only the chunks around it. *Pages*
 //! list the chunks, and the *root* lists the pages. An entry of either list has 40 bytes: the
-//! digest of an object, and the number of the stream's bytes in or below it, in little-endian order.
+//! digest of an object, and the number of the stream's bytes in or below it (little-endian).
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -135,7 +135,8 @@ impl<'a> Writer<'a> {
         if mem::replace(&mut self.has_failed, true) {
             return Err(io::Error::other("an earlier part of the snapshot was not stored"));
         }
-        let (objects, unsent) = (self.objects, mem::take(&mut self.unsent));
+        let objects = self.objects;
+        let unsent = mem::take(&mut self.unsent);
         let ((), sealed) = parallel::both(|| send(objects, unsent), || self.seal_uncut(is_last))?;
 
         let cut: u64 = sealed.iter().map(|(chunk, _)| chunk.bytes).sum();
@@ -241,7 +242,8 @@ impl<'a> Reader<'a> {
 
     /// Fetches the next chunks, if there are any.
     fn fetch(&mut self) -> io::Result<()> {
-        let (key, objects) = (self.key, self.objects);
+        let key = self.key;
+        let objects = self.objects;
         while self.chunks.is_empty() {
             let Some(page) = self.pages.front() else { return Ok(()) };
             self.chunks = load_page(key, objects, *page)?.into();

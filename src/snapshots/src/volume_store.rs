@@ -122,7 +122,8 @@ impl VolumeStore {
             .buffered(LOOKUPS)
             .try_collect()
             .await?;
-        let (mut own, mut missing) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut missing = Vec::new();
         for (digest, is_found) in digests.into_iter().zip(found) {
             if is_found { own.push(digest) } else { missing.push(digest) }
         }
@@ -212,7 +213,8 @@ impl Blocking {
 
 impl Objects for Blocking {
     fn missing(&self, digests: &[Digest]) -> io::Result<Vec<Digest>> {
-        let (store, digests) = (self.store.clone(), digests.to_vec());
+        let store = self.store.clone();
+        let digests = digests.to_vec();
         self.run(async move { store.lease(digests).await })
     }
 

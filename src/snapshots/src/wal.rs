@@ -74,7 +74,7 @@ fn save(
 pub fn end_of(start: u64, pieces: &[WalPiece]) -> Option<u64> {
     pieces.iter().try_fold(start, |end, piece| {
         let fits = piece.start == end && (1..=PLAIN_BYTES_MAX).contains(&(piece.bytes as usize));
-        end.checked_add(piece.bytes.into()).filter(|_| fits)
+        if fits { end.checked_add(piece.bytes.into()) } else { None }
     })
 }
 
@@ -156,7 +156,8 @@ pub fn write_files(
         fetched.iter().try_for_each(|(bytes, piece)| segments.write(piece, bytes))
     };
 
-    let (mut batch, mut end) = (Vec::new(), None);
+    let mut batch = Vec::new();
+    let mut end = None;
     for_each_piece(key, objects, head, |piece| {
         end = end_of(end.unwrap_or(piece.start), std::slice::from_ref(&piece));
         if end.is_none() {
@@ -196,7 +197,8 @@ impl Segments<'_> {
     }
 
     fn file_at(&mut self, timeline: u32, position: u64) -> io::Result<&File> {
-        let (high, low) = (position >> 32, position & 0xffff_ffff);
+        let high = position >> 32;
+        let low = position & 0xffff_ffff;
         let name = format!("{timeline:08X}{high:08X}{:08X}", low / self.segment_bytes);
         if self.current.as_ref().is_some_and(|(current, _)| *current != name) {
             self.close()?;

@@ -7,13 +7,16 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    rollouts::{carry_out, fleet_with, push},
+    rollouts::{carry_out, fleet_with, healthy, next_origin, push},
     *,
 };
 use swell_records::{
     data::{DataAction, JobReport, Method as Way, Moment, RestoreRequest, Volume, Work},
     event::EventKind,
-    fleet::{EnvironmentAction, FleetAction},
+    fleet::{
+        EnvironmentAction, FleetAction,
+        observation::{InstanceObserved, InstanceState, Report, TargetReports},
+    },
 };
 use swell_rules::testing::{agent_grant, info};
 use swell_snapshots::{
@@ -66,12 +69,7 @@ impl Site {
             .apply(TokenAction::Create { hash, grant: Box::new(grant), lifetime, why: None })
             .await;
 
-        let (_, build) = push(&server, 1, FILE, packed(server.dir.path(), "db")).await;
-        let deploy =
-            json!({ "pipeline": "shop", "environment": "production", "release": build["release"] });
-        carry_out(&server, server.done("/v1/rollouts", deploy).await["id"].as_str().unwrap()).await;
-        let (production, pipeline) = (name("production"), name("shop"));
-        server.apply(EnvironmentAction::MoveInstances { name: production, pipeline }).await;
+        serve_from_data(&server).await;
         let deployment = DeploymentId::new(&name("shop"), &name("production"));
         server.apply(DataAction::Advance { deployment: deployment.clone() }).await;
 
@@ -114,7 +112,8 @@ impl Site {
 
     fn stored(&self, Stream { root, bytes }: Stream, wal_start: Option<u64>) -> (u64, JobReport) {
         let method = if wal_start.is_some() { Way::BaseBackup } else { Way::Frozen };
-        let (age, pause) = (Millis(0), Millis(0));
+        let age = Millis(0);
+        let pause = Millis(0);
         (
             self.now().job.unwrap().number,
             JobReport::Stored { root, bytes, method, age, pause, wal_start },
@@ -158,6 +157,37 @@ impl Site {
         let events = self.server.node.events().range(Default::default(), 1000).unwrap();
         events.iter().filter(|event| event.kind == EventKind::DataExported).count()
     }
+}
+
+/// Deploys `shop`, and lets `web-0` report that it serves from its data.
+async fn serve_from_data(server: &Server) {
+    let (_, build) = push(server, 1, FILE, packed(server.dir.path(), "db")).await;
+    let deploy =
+        json!({ "pipeline": "shop", "environment": "production", "release": build["release"] });
+    let rollout = server.done("/v1/rollouts", deploy).await;
+    let rollout = rollout["id"].as_str().unwrap();
+    carry_out(server, rollout).await;
+
+    let instance = InstanceObserved {
+        service: name("db"),
+        release: name("shop@1"),
+        environment: name("production"),
+        ports: Default::default(),
+        state: InstanceState::Serving,
+        restarts: 0,
+        has_data: true,
+        fails_probe: false,
+        warnings: Vec::new(),
+    };
+    let report = Report { instances: vec![instance], ..healthy(name(rollout), &name("shop@1")) };
+    let reports = TargetReports { target: 0, origin: next_origin(0), reports: vec![report] };
+    server.apply(FleetAction::RecordReports { targets: vec![reports] }).await;
+    server
+        .apply(EnvironmentAction::MoveInstances {
+            name: name("production"),
+            pipeline: name("shop"),
+        })
+        .await;
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
@@ -312,7 +342,8 @@ async fn export_of_a_damaged_snapshot_fails_visibly() {
     let store = snapshots_in(&site.server.content).of(site.volume.id);
     let chunk = site.key.seal(b"rows").unwrap();
     let Stream { root, bytes } = stream;
-    let (volume, directories) = (site.volume.volume_key(), site.volume.directories.clone());
+    let volume = site.volume.volume_key();
+    let directories = site.volume.directories.clone();
     site.server.apply(DataAction::Import { volume, root, bytes, directories }).await;
     let number = site.now().snapshots[0].number;
     assert_eq!(site.export(Role::Admin, number).await.status(), StatusCode::NOT_FOUND);

@@ -28,7 +28,8 @@ fn stream_of_any_length_is_read_back() {
 
 #[test]
 fn insertion_at_the_start_stores_few_objects_again() {
-    let (objects, bytes) = (InMemory::default(), noise(40 << 20));
+    let objects = InMemory::default();
+    let bytes = noise(40 << 20);
     write(&key(), &objects, &bytes).unwrap();
     assert!(objects.puts.swap(0, Relaxed) > 20);
 
@@ -51,7 +52,8 @@ fn each_lost_or_changed_object_is_damage() {
 
 #[test]
 fn writer_cannot_finish_after_it_has_lost_a_batch() {
-    let (key, objects) = (key(), InMemory::default());
+    let key = key();
+    let objects = InMemory::default();
     objects.is_full.store(true, Relaxed);
     let mut writer = Writer::new(&key, &objects);
     let error = writer.write_all(&vec![0; 64 << 20]).unwrap_err();
@@ -64,7 +66,8 @@ fn writer_cannot_finish_after_it_has_lost_a_batch() {
 
 #[test]
 fn chunk_cannot_pose_as_a_list_and_a_list_cannot_lie() {
-    let (key, objects) = (key(), InMemory::default());
+    let key = key();
+    let objects = InMemory::default();
     let save = |kind, plain: &[u8]| key.save(&objects, kind, plain).unwrap();
     let entry = |digest: Digest, bytes: u64| [&digest.0[..], &bytes.to_le_bytes()].concat();
     let chunk = save(Kind::Chunk, b"rows");
@@ -96,7 +99,8 @@ fn pieces(objects: &InMemory, start: u64, bytes: &[u8], piece_bytes: usize) -> V
 
 #[test]
 fn wal_of_several_pages_becomes_whole_segment_files() {
-    let (objects, bytes) = (InMemory::default(), noise(3 << 19));
+    let objects = InMemory::default();
+    let bytes = noise(3 << 19);
     let all = pieces(&objects, (1 << 32) - (1 << 20), &bytes, 2500);
     let append = |head, some| Some(wal::append(&key(), &objects, head, some).unwrap());
     let head = all.chunks(100).fold(None, append);

@@ -106,7 +106,8 @@ fn zeros_become_holes_and_need_no_space() {
     fs::write(from.path().join("file"), &content).unwrap();
     let tar = pack(from.path(), own(), STILL).unwrap();
     let with_space = |steps: usize| {
-        let (to, asked) = (tempdir().unwrap(), AtomicUsize::new(0));
+        let to = tempdir().unwrap();
+        let asked = AtomicUsize::new(0);
         let check = |_| match asked.fetch_add(1, Relaxed) < steps {
             true => Ok(()),
             false => Err(io::ErrorKind::StorageFull.into()),
@@ -281,7 +282,8 @@ fn tar_that_is_cut_anywhere_is_refused() {
 fn damage_of_the_stream_is_still_damage_after_unpacking() {
     let from = tempdir().unwrap();
     fs::write(from.path().join("file"), noise(30 << 20)).unwrap();
-    let (key, objects) = (key(), InMemory::default());
+    let key = key();
+    let objects = InMemory::default();
     let root = write(&key, &objects, &pack(from.path(), own(), STILL).unwrap()).unwrap().root;
     let mut last = root;
     let visit = |digest| {

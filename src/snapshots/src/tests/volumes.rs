@@ -39,7 +39,8 @@ fn rot(folder: &Path, object: &[u8]) {
 async fn objects_of_others_do_not_exist_for_a_volume() {
     let folder = tempfile::tempdir().unwrap();
     let store = store_in(folder.path(), None).await;
-    let (own, other) = (store.of(VolumeId(1)), store.of(VolumeId(2)));
+    let own = store.of(VolumeId(1));
+    let other = store.of(VolumeId(2));
     let (foreign, object) = other.key().seal(b"rows").unwrap();
     assert_eq!(own.put(object.clone()).await.unwrap_err().kind(), io::ErrorKind::InvalidInput);
     other.put(object).await.unwrap();
@@ -53,7 +54,8 @@ async fn objects_of_others_do_not_exist_for_a_volume() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_object_is_asked_for_again_or_comes_back_from_the_destination() {
-    let (folder, destination) = (tempfile::tempdir().unwrap(), Arc::new(InMemory::default()));
+    let folder = tempfile::tempdir().unwrap();
+    let destination = Arc::new(InMemory::default());
     let store = store_in(folder.path(), Some(destination.clone())).await.of(VolumeId(1));
     let (digest, object) = store.key().seal(b"rows").unwrap();
     store.put(object.clone()).await.unwrap();
