@@ -23,7 +23,8 @@ const CHUNK_BYTES_MIN: usize = 256 << 10;
 const CHUNK_BYTES_AVERAGE: usize = 1 << 20;
 
 /// The most entries in a page, and in the root. That suffices for at least 4 TiB, and usually 16.
-const ENTRIES_MAX: usize = 4096;
+/// Tests use fewer, so that their streams have several pages.
+const ENTRIES_MAX: usize = if cfg!(test) { 16 } else { 4096 };
 const ENTRY_BYTES: usize = 40;
 
 /// The bytes that a writer collects before it cuts them. They make at most 96 chunks.
