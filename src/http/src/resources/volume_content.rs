@@ -116,7 +116,7 @@ pub async fn import(
         .iter()
         .rev()
         .find(|snapshot| snapshot.cause == Cause::Import && snapshot.root == stream.root);
-    let number = imported.ok_or_else(|| not_found(&key))?.number;
+    let number = imported.ok_or_else(|| no_volume(&key))?.number;
 
     let VolumePath { pipeline, environment, .. } = path;
     let answer = Answer::read(&app.node.view(), RequestedSnapshotView { number }, None);
@@ -125,10 +125,11 @@ pub async fn import(
 
 async fn latest(app: &App, key: &VolumeKey) -> Result<Volume, Problem> {
     let key = key.clone();
-    app.read_latest(move |view| Volume::load(view, &key)?.ok_or_else(|| not_found(&key))).await
+    app.read_latest(move |view| Volume::load(view, &key)?.ok_or_else(|| no_volume(&key))).await
 }
 
-fn not_found(key: &VolumeKey) -> Problem {
+/// The answer both if a volume does not exist and if it is hidden.
+pub(super) fn no_volume(key: &VolumeKey) -> Problem {
     RuleError::from(DataRejection::NoVolume(key.deployment.clone())).into()
 }
 
@@ -228,7 +229,7 @@ pub async fn export(
     let unguarded = Guards { idempotency_key: None, fingerprint: None, if_revision: None };
     app.propose(caller, unguarded, export).await?;
 
-    let root = latest(&app, &key).await?.snapshot(number).ok_or_else(|| not_found(&key))?.root;
+    let root = latest(&app, &key).await?.snapshot(number).ok_or_else(|| no_volume(&key))?.root;
     let store = app.snapshots.of(key.id);
     let opening =
         store.blocking(move |key, objects| Ok(Reader::open(key, objects, root)?.length()));

@@ -8,7 +8,7 @@ use axum::{
 };
 use hyper::http::request::Parts;
 
-use super::volume_content::{NumberPath, VolumePath};
+use super::volume_content::{NumberPath, VolumePath, no_volume};
 use crate::{
     app::{Answer, App},
     auth::{caller::Caller, rights::CallerRights},
@@ -27,8 +27,7 @@ use swell_raft::View;
 use swell_records::{
     cluster::Cluster,
     command::Action,
-    data::{DataAction, DataRejection, Moment, RestoreRequest, Volume, VolumeKey},
-    rejection::Rejection,
+    data::{DataAction, Moment, RestoreRequest, Volume, VolumeKey},
     rollout::deployed::records_of_accessories,
     tables::{Key, ReadTables as _, Record as _, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
@@ -81,10 +80,6 @@ fn visible(view: &View, rights: &Rights, key: &VolumeKey) -> Result<Volume, Prob
 /// Reads a volume after a command about it has passed, which has checked the caller's permission.
 fn changed(view: &View, key: &VolumeKey) -> Result<Volume, Problem> {
     Volume::load(view, key)?.ok_or_else(|| no_volume(key))
-}
-
-fn no_volume(key: &VolumeKey) -> Problem {
-    Rejection::Data(Box::new(DataRejection::NoVolume(key.deployment.clone()))).into()
 }
 
 /// Lists volumes by pipeline and environment, without their snapshots.

@@ -369,13 +369,8 @@ async fn viewers_agents_and_other_teams_neither_export_nor_import_nor_delete() {
     let assert_refused = async |role, status| {
         assert_eq!(site.export(role, number).await.status(), status, "{role}");
         assert_eq!(site.import(role, tar_with("rows/table", b"")).await.0, status, "{role}");
-        let remove =
-            DataAction::Remove { volume: site.volume.volume_key(), snapshot: None, why: None };
-        let proposal = Proposal::new(
-            remove,
-            Principal::new(role, if role == Role::Member { "olga" } else { "ada" }),
-        );
-        site.server.node.propose(proposal).await.unwrap_err();
+        let remove = site.server.request(Method::DELETE, &site.path("snapshots"), role);
+        assert_eq!(answer(remove).await.0, status, "{role}");
     };
     for role in [Role::Viewer, Role::Developer, Role::Agent] {
         assert_refused(role, StatusCode::FORBIDDEN).await;
@@ -383,7 +378,9 @@ async fn viewers_agents_and_other_teams_neither_export_nor_import_nor_delete() {
     assert_eq!(site.exports(), 0);
     assert_eq!(site.export(Role::Member, number).await.status(), StatusCode::OK);
 
-    site.server.done("/v1/teams", json!({ "name": "payments" })).await;
+    site.server
+        .done("/v1/teams", json!({ "name": "payments", "allow": { "all_environments": true } }))
+        .await;
     site.server.done("/v1/teams/payments/transfer", json!({ "pipeline": "shop" })).await;
     assert_refused(Role::Member, StatusCode::NOT_FOUND).await;
     assert_eq!(site.exports(), 1);
