@@ -70,6 +70,11 @@ mod full {
     }
 
     #[test]
+    fn data_is_restored_and_moved_after_its_plan_was_shown() {
+        run("data");
+    }
+
+    #[test]
     fn hostile_text_stays_text() {
         run("hostile-text");
     }

@@ -15,7 +15,11 @@ function command(verb: string, { pipeline, environment, id }: Volume, alone: boo
 }
 
 function impactOf({ plan, consequences }: TransferStart): Impact {
-  const moment = plan && { code: "moment", destructive: false, detail: `The data will be as it was on ${fullTime(plan.moment)}.` };
+  const moment = plan && {
+    code: "moment",
+    destructive: false,
+    detail: `The data will be as it was on ${fullTime(plan.moment)}.`,
+  };
   return { dry_run: true, consequences: moment ? [moment, ...consequences] : consequences, more: 0 };
 }
 

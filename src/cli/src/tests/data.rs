@@ -25,7 +25,7 @@ fn transfer(stage: &str) -> Value {
         "number": 9, "kind": "restore", "from": "web-1", "to": "web-2", "stage": stage,
         "summary": format!("now {stage}"), "ended": stage == "done" || stage == "failed",
         "by": "admin:ada", "moment": NEW_YEAR, "release": "shop@11", "saved": 8,
-        "downtime_ms": 4200, "failure": "a chunk is damaged",
+        "downtime_ms": 3_600_000, "failure": "a chunk is damaged",
     })
 }
 
@@ -90,7 +90,21 @@ async fn show_lists_the_range_of_the_wal_and_the_restore_points() {
         "snapshots": [base, snapshot(7)], "transfer": null, "trouble": ["the WAL is not saved"],
     }));
     let server = showing(move |_| Reply::Json(200, shown.clone())).await;
-    insta::assert_snapshot!(typed(&server.addr, &["data", "show", "shop+db"]).run().await.out, @"");
+    insta::assert_snapshot!(typed(&server.addr, &["data", "show", "shop+db"]).run().await.out, @r"
+    volume       00000000000000aa
+    service      db of shop+db in production
+    directories  /var/lib/db
+    target       web-1
+    safe copy    none
+    trouble      the WAL is not saved
+
+    SNAPSHOT  TAKEN                WAL UNTIL            CAUSE     METHOD       SIZE  PAUSE  RELEASE  SAFE
+    12        2027-01-01 00:00:00  2027-01-01 00:01:00  schedule  base-backup  1MiB  -      -        until 2027-01-01 00:00:30
+    7         2027-01-01 00:00:00  -                    schedule  frozen       2KiB  300ms  shop@11  no
+
+    RESTORE POINT  TIME
+    before r7      2027-01-01 00:00:10
+    ");
 }
 
 #[tokio::test]
@@ -123,7 +137,11 @@ async fn restore_is_followed_through_a_change_of_leader_and_says_how_to_go_on() 
     assert_eq!(real_restores(&server), [json!({ "at": NEW_YEAR + 250 })]);
     let stages = Vec::from_iter(said.err.lines().filter(|line| line.starts_with("now ")));
     assert_eq!(stages, ["now fetching", "now installing"]);
-    insta::assert_snapshot!(said.out, @"");
+    insta::assert_snapshot!(said.out, @r"
+    restored the data of shop+db in production as of 2027-01-01 00:00:00 on web-2; the downtime was 1h
+    snapshot 8 keeps the data that was replaced; bring it back with `swell data restore shop+db -e production --undo`
+    shop@11 fits this data, and shop@12 runs; return to it with `swell rollback shop -e production --to shop@11`
+    ");
 }
 
 #[tokio::test]
@@ -131,7 +149,10 @@ async fn failed_transfer_fails_the_command_and_says_why() {
     let server = showing(|_| at_stage("failed")).await;
     let said = typed(&server.addr, &["data", "restore", "shop+db", "--yes"]).run().await;
     assert_eq!(said.exit, Exit::Failed);
-    insta::assert_snapshot!(said.err.split_once("error").unwrap().1, @"");
+    insta::assert_snapshot!(said.err.split_once("error").unwrap().1, @r"
+    [transfer_failed]: the restore failed: a chunk is damaged
+      hint: the data on web-1 is as it was; see `swell data show shop+db -e production`
+    ");
 }
 
 #[tokio::test]
@@ -156,7 +177,7 @@ async fn move_prints_the_downtime() {
     let said = typed(&server.addr, &["data", "move", "shop+db", "--to", "web-2"]).run().await;
     assert_eq!(
         said.out,
-        "moved the data of shop+db in production from web-1 to web-2; the downtime was 4s\n"
+        "moved the data of shop+db in production from web-1 to web-2; the downtime was 1h\n"
     );
 }
 
@@ -307,5 +328,8 @@ async fn status_shows_the_age_of_the_safe_copy_and_a_running_transfer() {
     });
     let server = with_safety(data, json!([])).await;
     let out = typed(&server.addr, &["status"]).run().await.out;
-    insta::assert_snapshot!(out.split_once("\n\n").unwrap().1, @"");
+    insta::assert_snapshot!(out.split_once("\n\n").unwrap().1, @r"
+    DATA             SNAPSHOT  SAFE COPY  TRANSFER
+    shop/production  1h ago    2h ago     restore to web-2: now fetching
+    ");
 }

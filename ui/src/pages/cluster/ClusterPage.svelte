@@ -20,6 +20,7 @@
   import Labels from "../../components/Labels.svelte";
   import { bytes, number } from "../../text/format";
   import Certificates from "./Certificates.svelte";
+  import Destination from "./Destination.svelte";
   import People from "./People.svelte";
   import Registries from "./Registries.svelte";
   import Servers from "./Servers.svelte";
@@ -128,6 +129,7 @@
     </Card>
   </div>
 
+  <Destination />
   <Registries />
   <Domains />
   <Certificates />

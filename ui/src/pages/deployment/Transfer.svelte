@@ -9,7 +9,17 @@
 
   let { volume, transfer, alone }: { volume: Volume; transfer: Transfer; alone: boolean } = $props();
 
-  const stages = ["preparing", "fetching", "waiting", "stopping-users", "stopping", "saving", "completing", "installing", "starting"];
+  const stages = [
+    "preparing",
+    "fetching",
+    "waiting",
+    "stopping-users",
+    "stopping",
+    "saving",
+    "completing",
+    "installing",
+    "starting",
+  ];
   const { kind, stage, summary, by, started_at, moment, release, downtime_ms, saved, failure } = $derived(transfer);
   const name = $derived(kind === "move" ? `move from ${transfer.from} to ${transfer.to}` : `${kind} on ${transfer.to}`);
   const origin = $derived(`Begun by ${who(by)} on ${fullTime(started_at)}.`);
