@@ -9,7 +9,7 @@ use crate::Cli;
 
 /// The variants of `Remedy` whose arguments are another enum, as paths.
 const GROUPS: &[&[&str]] =
-    &[&[], &["repeat"], &["manage"], &["look"], &["look", "list"], &["wait"], &["step"]];
+    &[&[], &["repeat"], &["manage"], &["look"], &["look", "list"], &["wait"], &["step"], &["data"]];
 
 /// Commands that can be refused. The options of a `Repeat` must fit one of them.
 const REFUSABLE: &[&str] = &[
@@ -33,6 +33,7 @@ const TYPED: &[(&str, &str)] = &[
     ("COMMIT", "0123456789012345678901234567890123456789"),
     ("DECISION", "retry"),
     ("HASH", "0123456789012345678901234567890123456789012345678901234567890123"),
+    ("LOCATION", "/mnt/backups"),
     ("RELEASE", "shop@3"),
     ("ROLE", "agent"),
     ("ROLLOUT", "r7"),
@@ -43,8 +44,12 @@ const TYPED: &[(&str, &str)] = &[
 /// Values for the variants that have one argument. A variant gets the first that it accepts.
 fn single_arguments() -> Vec<Value> {
     let texts = ["shop", "shop/production", "shop@3", "r7", "j7", "t3f9a0c51d27e", "skip", "10s"];
-    let others = [json!(7), json!(["shop"]), json!({ "rollout": "r7" })];
+    let others = [json!(7), json!(["shop"]), json!({ "rollout": "r7" }), volume()];
     texts.map(Value::from).into_iter().chain(others).collect()
+}
+
+fn volume() -> Value {
+    json!({ "key": { "deployment": "shop/production", "id": 7 }, "service": "db", "from": "web-1" })
 }
 
 /// Values for the fields of variants, by the name of the field.
@@ -74,11 +79,13 @@ fn fields() -> Value {
         "rollout": "r7",
         "select": { "tier": "db" },
         "service": "web",
+        "snapshot": 7,
         "target": "web-1",
         "task": "j7",
         "team": "payments",
         "uploader": "paula",
         "version": 2,
+        "volume": volume(),
         "window": "weekend",
     })
 }
