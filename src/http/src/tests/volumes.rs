@@ -39,6 +39,9 @@ impl Shop {
         server.done("/v1/rollouts", deploy).await;
         carry_out(&server, "r1").await;
         report_serving(&server).await;
+        // Any change of the placement notes that the directories exist, which makes the volume due.
+        let scale = json!({ "pipeline": "shop", "instances": { "web": 1 } });
+        server.done("/v1/environments/production/scale", scale).await;
         server.apply(DataAction::Advance { deployment: name("shop/production") }).await;
 
         let mut shop = Self { server, path: String::new() };
