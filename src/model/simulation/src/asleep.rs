@@ -71,8 +71,9 @@ impl Asleep {
     }
 
     /// Forgets all sleeping rollouts, since a new leader decides on each of them again.
-    pub fn clear(&mut self) {
+    pub fn clear(&mut self, tables: &MemoryTables) {
         self.rollouts.clear();
+        self.presence = [state::connected_targets(tables), state::lost_targets(tables)];
     }
 }
 

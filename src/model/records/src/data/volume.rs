@@ -38,8 +38,11 @@ pub struct Volume {
     /// so only administrators have access.
     pub is_orphaned: bool,
     /// Since when the data on `home` exists in its present form: its first start, or the end of the
-    /// last transfer. Earlier snapshots do not satisfy the schedule.
+    /// last transfer.
     pub since: Timestamp,
+    /// The `last_number` at that time. Snapshots up to it do not satisfy the schedule. Numbers say
+    /// what came first even if a clock has jumped.
+    pub since_number: u64,
     /// Oldest first.
     pub snapshots: Vec<Snapshot>,
     /// The number of the newest job or transfer. A snapshot has the number of its job.
@@ -77,6 +80,8 @@ pub struct Basis {
 pub struct Guard {
     pub rollout: RolloutId,
     pub state: GuardState,
+    /// The volume's `last_number` at the request. Only a later job answers it.
+    pub after: u64,
     /// When `state` last changed.
     pub at: Timestamp,
 }
@@ -104,6 +109,7 @@ impl Volume {
             is_exempt: false,
             is_orphaned: false,
             since: now,
+            since_number: 0,
             snapshots: Vec::new(),
             last_number: 0,
             job: None,
@@ -176,7 +182,7 @@ impl Volume {
     /// The data that the last restore has replaced. A restore that failed has replaced nothing.
     pub fn replaced_by_restore(&self) -> Option<&Snapshot> {
         let mut replaced = self.snapshots.iter().filter(|it| it.cause == Cause::Restore);
-        replaced.rfind(|snapshot| snapshot.at <= self.since)
+        replaced.rfind(|snapshot| snapshot.number <= self.since_number)
     }
 
     /// Whether a service with these entries in `data` uses the volume.
@@ -201,6 +207,7 @@ impl Volume {
     pub fn begin_anew(&mut self, now: Timestamp) {
         self.close_chains();
         self.since = now;
+        self.since_number = self.last_number;
         self.job = None;
         self.failure = None;
     }
@@ -210,10 +217,10 @@ impl Volume {
         self.guards.iter().filter(|guard| guard.state == GuardState::Wanted)
     }
 
-    /// Ends the wait of the deploys that asked for a snapshot no later than `asked`.
-    pub fn settle_guards(&mut self, asked: Timestamp, state: GuardState, at: Timestamp) {
+    /// Ends the wait of the deploys that asked for a snapshot before the job `number` began.
+    pub fn settle_guards(&mut self, number: u64, state: GuardState, at: Timestamp) {
         for guard in &mut self.guards {
-            if guard.state == GuardState::Wanted && guard.at <= asked {
+            if guard.state == GuardState::Wanted && guard.after < number {
                 *guard = Guard { state, at, ..*guard };
             }
         }

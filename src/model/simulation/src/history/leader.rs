@@ -219,7 +219,7 @@ impl History {
         self.leader = leader;
         self.epoch += 1;
         self.clocks.clear();
-        self.asleep.clear();
+        self.asleep.clear(&self.world.tables);
         self.reconciler = Default::default();
         self.gone_since.clear();
         self.leads_since = self.world.now;

@@ -85,7 +85,7 @@ pub(super) fn transfer_to<T: ReadTables>(
         if !is_meant || !is_bound || volume.directories.is_disjoint(&data.directories) {
             continue;
         }
-        if !crate::workload::data::can_open(tables, &volume)? {
+        if !crate::workload::data::may_transfer(tables, &volume)? {
             return Ok(None);
         }
         let name = volume.name(tables)?;

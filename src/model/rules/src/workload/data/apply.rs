@@ -282,7 +282,8 @@ fn adopt<T: Tables>(context: &mut Context<'_, T>, copy: &Volume) -> Result<(), R
 
     // The backup may name snapshots that never reached the destination, or more of their WAL. The
     // copy says what can be read.
-    let is_from_backup = |snapshot: &Snapshot| snapshot.at < volume.since;
+    let is_from_backup = |snapshot: &Snapshot| snapshot.number <= volume.since_number;
+    let has_own = !volume.snapshots.iter().all(is_from_backup) || volume.job.is_some();
     let adopted = copy.snapshots.iter().map(|it| Snapshot { safe_until: None, ..it.clone() });
     let mut snapshots: Vec<Snapshot> = adopted.collect();
     snapshots.iter_mut().filter_map(|it| it.wal.as_mut()).for_each(|wal| wal.is_open = false);
@@ -293,6 +294,9 @@ fn adopt<T: Tables>(context: &mut Context<'_, T>, copy: &Volume) -> Result<(), R
     snapshots.sort_by_key(|snapshot| snapshot.number);
     volume.snapshots = snapshots;
     volume.last_number = volume.last_number.max(copy.last_number + NUMBERS_SKIPPED);
+    if !has_own {
+        volume.since_number = volume.last_number;
+    }
     if volume.snapshots.is_empty() && !volume.is_in_use {
         return Ok(context.tables.delete::<Volume>(&volume.key())?);
     }
@@ -306,10 +310,10 @@ pub(crate) fn after_cluster_restore<T: Tables>(
     for mut volume in context.tables.scan::<Volume>(&Scan::all(), SCAN_RECORDS_MAX)? {
         let why = "the cluster was restored from a backup";
         transfer::fail(context, &mut volume, failure(context.at, FailureKind::Other, why))?;
-        volume.begin_anew(context.at);
         volume.guards.clear();
         volume.left_behind.clear();
         volume.last_number += NUMBERS_SKIPPED;
+        volume.begin_anew(context.at);
         volume.snapshots.iter_mut().for_each(|snapshot| snapshot.safe_until = None);
         jobs::save(context, volume)?;
     }

@@ -113,6 +113,7 @@ pub(crate) fn request<T: Tables>(
         volume.guards.push(Guard {
             rollout: rollout.id,
             state: GuardState::Wanted,
+            after: volume.last_number,
             at: context.at,
         });
         volume.guards.drain(..volume.guards.len().saturating_sub(GUARDS_MAX));
@@ -133,7 +134,7 @@ pub(super) fn is_due(volume: &Volume, now: Timestamp) -> bool {
     match &volume.job {
         _ if volume.open_transfer().is_some() => false,
         None => true,
-        Some(job) if is_for_deploy(job) && guard.at <= job.since => false,
+        Some(job) if is_for_deploy(job) && guard.after < job.number => false,
         Some(job) => volume.is_free() || job.work != Work::Mark && has_intact_wal(volume, now),
     }
 }
@@ -186,5 +187,5 @@ pub(super) fn mark(volume: &mut Volume, position: Option<u64>, at: Timestamp) {
         wal.marks.extend(marks.iter().cloned());
         wal.marks.drain(..wal.marks.len().saturating_sub(MARKS_MAX));
     }
-    volume.settle_guards(at, GuardState::Taken, at);
+    volume.settle_guards(u64::MAX, GuardState::Taken, at);
 }

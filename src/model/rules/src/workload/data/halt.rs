@@ -53,13 +53,17 @@ pub(super) fn announce<T: Tables>(
 }
 
 /// Stops the application of an accessory on all its targets. A detached one keeps what it runs,
-/// because no server could start that again.
+/// because no server could start that again. So does one with a running rollout, which would blame
+/// its release: that happens only while the accessory is down, and so has no users.
 pub(super) fn stop_users<T: Tables>(
     context: &mut Context<'_, T>,
     volume: &Volume,
 ) -> Result<(), RuleError> {
     let owner = Deployment::load(context.tables, &volume.deployment.owner())?;
-    if !volume.deployment.pipeline.is_accessory() || owner.stable.is_none() {
+    if !volume.deployment.pipeline.is_accessory()
+        || owner.stable.is_none()
+        || owner.running_rollout().is_some()
+    {
         return Ok(());
     }
     let targets = members(context.tables, &owner.environment)?;
@@ -73,6 +77,8 @@ pub(super) fn stop<T: Tables>(
     targets: &RoaringBitmap,
 ) -> Result<(), RuleError> {
     let mut deployment = Deployment::load(context.tables, id)?;
+    // A target would fall back on the release that it has kept from before a restore of the cluster.
+    deployment.keepers -= targets;
     fence::hold(&mut deployment.fence, targets, context.index);
     context.put_deployment(&mut deployment)?;
     task::lifecycle::stop_runs_on(context, id, targets)

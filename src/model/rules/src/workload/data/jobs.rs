@@ -131,14 +131,6 @@ pub(super) fn release_of<T: ReadTables>(
     Err(DataRejection::Unused(volume.deployment.clone()).into())
 }
 
-/// Whether a release is left whose programs could open the data, as a transfer needs.
-pub(crate) fn can_open<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, TablesError> {
-    match release_of(tables, volume) {
-        Err(RuleError::Tables(error)) => Err(error),
-        found => Ok(found.is_ok()),
-    }
-}
-
 /// What `target` has to do for `volume`.
 ///
 /// # Errors
@@ -197,5 +189,5 @@ pub(super) fn note_failure<T: Tables>(
         event(context, volume, EventKind::DataSnapshotFailed).why(why);
     }
     volume.failure = Some(failure(context.at, kind, why));
-    volume.settle_guards(context.at, GuardState::Failed, context.at);
+    volume.settle_guards(u64::MAX, GuardState::Failed, context.at);
 }

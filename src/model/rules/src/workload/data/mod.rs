@@ -30,13 +30,13 @@ mod tests;
 mod transfer;
 mod volumes;
 
-pub(crate) use self::{
-    jobs::can_open,
-    schedule::is_overdue,
-    volumes::{INSTANCES_MAX, crowded_service, relocate},
-};
 pub use self::{
     jobs::{orders_for, secrets_for},
     plan::{RestorePlan, plan_restore},
     volumes::volumes_for,
+};
+pub(crate) use self::{
+    schedule::is_overdue,
+    transfer::is_possible as may_transfer,
+    volumes::{INSTANCES_MAX, crowded_service, relocate},
 };

@@ -77,7 +77,7 @@ fn answers(work: &Work, report: &JobReport) -> bool {
 
 fn settle_own_guard(volume: &mut Volume, job: &Job, now: Timestamp) {
     if matches!(job.work, Work::Snapshot { cause: Cause::Deploy(_), .. }) {
-        volume.settle_guards(job.since, GuardState::Taken, now);
+        volume.settle_guards(job.number, GuardState::Taken, now);
     }
 }
 
@@ -119,7 +119,7 @@ fn add_snapshot<T: Tables>(
 ) {
     let JobReport::Stored { root, bytes, method, age, pause, wal_start } = *report else { return };
     let Work::Snapshot { cause, .. } = job.work else { return };
-    let at = Timestamp(context.at.0.saturating_sub(age.0)).max(job.since);
+    let at = Timestamp(context.at.0.saturating_sub(age.0)).max(job.since.min(context.at));
     let streams = method == Method::BaseBackup && volume.is_in_use && !volume.is_exempt;
     let new_wal = |end| Wal { head: None, end, until: at, is_open: streams, marks: Vec::new() };
     let basis = std::mem::take(&mut volume.basis);
@@ -163,7 +163,7 @@ pub(super) fn extend_wal<T: Tables>(
     wal.end = end;
     wal.head = head.or(wal.head);
     if let Some(age) = age {
-        wal.until = wal.until.max(Timestamp(context.at.0.saturating_sub(age.0)));
+        wal.until = Timestamp(context.at.0.saturating_sub(age.0));
     }
     volume.wal_failure = None;
     Ok(())

@@ -16,6 +16,8 @@ const YIELDS_FOR: Millis = Millis::from_secs(3600);
 /// A snapshot is overdue this long after it was due.
 const OVERDUE_AFTER: Millis = Millis::from_secs(3 * 3600);
 
+const CLOCKS_DIFFER_MAX: Millis = Millis::from_secs(60);
+
 /// The least time between two base backups, if the WAL of the first one has broken off.
 const NEW_CHAIN_AFTER: Millis = Millis::from_secs(60);
 
@@ -29,12 +31,12 @@ pub(super) fn is_due<T: ReadTables>(
     if volume.job.is_some() || volume.open_transfer().is_some() {
         return Ok(false);
     }
-    let Some(mut due) = due_at(tables, deployment, volume)? else { return Ok(false) };
+    let Some(mut due) = due_at(tables, deployment, volume, now)? else { return Ok(false) };
     if deployment.running_rollout().is_some() {
         due = due.plus(YIELDS_FOR);
     }
     if let Some(failure) = &volume.failure {
-        due = retry_at(failure);
+        due = retry_at(failure, now);
     }
     Ok(due <= now && is_ready(tables, volume.home.index)? && serves(tables, deployment, volume)?)
 }
@@ -48,7 +50,7 @@ pub(crate) fn is_overdue<T: ReadTables>(
     now: Timestamp,
 ) -> Result<bool, TablesError> {
     let is_late =
-        due_at(tables, deployment, volume)?.is_some_and(|at| at.plus(OVERDUE_AFTER) < now);
+        due_at(tables, deployment, volume, now)?.is_some_and(|at| at.plus(OVERDUE_AFTER) < now);
     Ok(is_late && serves(tables, deployment, volume)?)
 }
 
@@ -56,22 +58,29 @@ fn due_at<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     volume: &Volume,
+    now: Timestamp,
 ) -> Result<Option<Timestamp>, TablesError> {
     if !volume.is_in_use || volume.is_exempt {
         return Ok(None);
     }
     let Some(settings) = settings_of(tables, deployment, volume)? else { return Ok(None) };
-    let Some(newest) = volume.own().next().filter(|snapshot| snapshot.at >= volume.since) else {
-        return Ok(Some(volume.since));
-    };
+    let newest = volume.own().next().filter(|snapshot| snapshot.number > volume.since_number);
+    let Some(newest) = newest else { return Ok(Some(past(volume.since, now))) };
     let has_lost_chain = newest.wal.as_ref().is_some_and(|wal| !wal.is_open);
-    Ok(Some(newest.at.plus(if has_lost_chain { NEW_CHAIN_AFTER } else { settings.backup.every })))
+    let every = if has_lost_chain { NEW_CHAIN_AFTER } else { settings.backup.every };
+    Ok(Some(past(newest.at, now).plus(every)))
 }
 
 /// Each attempt that is too slow has paused the service for nothing, so it is repeated seldom.
-fn retry_at(failure: &Failure) -> Timestamp {
+fn retry_at(failure: &Failure, now: Timestamp) -> Timestamp {
     let seconds = if failure.kind == FailureKind::TooSlow { 3600 } else { 60 };
-    failure.at.plus(Millis::from_secs(seconds))
+    past(failure.at, now).plus(Millis::from_secs(seconds))
+}
+
+/// A recorded time that lies ahead comes from a clock that had jumped. It counts as long ago, since
+/// there would otherwise be no snapshot until then.
+fn past(at: Timestamp, now: Timestamp) -> Timestamp {
+    if at.since(now) > CLOCKS_DIFFER_MAX { Timestamp(0) } else { at }
 }
 
 fn serves<T: ReadTables>(

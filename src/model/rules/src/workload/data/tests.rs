@@ -417,3 +417,28 @@ fn deploys_and_undeploys_wait_for_a_transfer() {
     let undeploy = EnvironmentAction::Undeploy { name: name("production"), pipeline, why: None };
     assert_eq!(site.world.refused(undeploy), "data_busy");
 }
+
+#[test]
+fn restore_of_a_lost_database_does_not_wait_for_the_rollout_that_needs_it() {
+    let mut site = Site::with_snapshot(Method::Frozen);
+    let (_, rollout) = site.deploy_migration();
+    site.world.drive(rollout);
+    site.store(Method::Frozen);
+    assert_eq!(site.world.drive(rollout), "task");
+    let restore = DataAction::Restore(site.restoring(Moment::Newest, Some(site.spare())));
+    assert_eq!(site.world.refused(restore.clone()), "held");
+
+    site.lose(site.volume().home.index);
+    site.world.ok(restore);
+    site.run_to(Stage::Done);
+}
+
+#[test]
+fn snapshot_that_a_jumping_clock_has_dated_ahead_does_not_end_the_schedule() {
+    let mut site = Site::with_snapshot(Method::Frozen);
+    let mut volume = site.volume();
+    volume.snapshots[0].at.0 += 1000 * HOUR;
+    site.world.put(&volume);
+    site.converge();
+    assert!(site.work().is_some());
+}

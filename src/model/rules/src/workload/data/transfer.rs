@@ -13,7 +13,7 @@ use swell_records::{
         Transfer, Until, Volume, Work,
     },
     event::{DataKey, EventKind},
-    fleet::{Target, existing_of},
+    fleet::{Target, existing_of, lost_of},
     placement::PlacementRejection,
     rejection::{Rejection, RuleError},
     restore::RestoreRejection,
@@ -125,26 +125,46 @@ fn check_alone<T: Tables>(context: &Context<'_, T>, volume: &Volume) -> Result<(
             data_at_risk::check_restart(context.tables, &deployment, &deployment.data_at_risk)?;
         }
     }
-    for deployment in halt::affected(context.tables, volume)? {
-        if let Some(rollout) = deployment.running_rollout() {
+    if !is_down(context.tables, volume)? {
+        for deployment in halt::affected(context.tables, volume)? {
+            let Some(rollout) = deployment.running_rollout() else { continue };
             let subject = Subject::Environment(deployment.environment);
             return Err(Rejection::Held { subject, holder: Subject::Rollout(rollout) }.into());
         }
     }
-
-    // After a restore of the cluster, a target that still runs the service has the only copy of its
-    // release, and perhaps newer data than the backup knows of.
-    let deployment = Deployment::load(context.tables, &volume.deployment)?;
-    for keeper in deployment.keeping() {
-        if !is_gone(context.tables, keeper)? {
-            return Err(RestoreRejection::Detached(deployment.id()).into());
-        }
+    if is_kept_running(context.tables, volume)? {
+        return Err(RestoreRejection::Detached(volume.deployment.clone()).into());
     }
     // An upload that a person or a deploy has asked for must not be lost.
     if !volume.is_free() {
         return Err(DataRejection::Busy(volume.name(context.tables)?).into());
     }
     Ok(())
+}
+
+/// Whether the data serves nobody. A transfer then waits for no rollout, because that rollout may
+/// well be waiting for the data.
+fn is_down<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, TablesError> {
+    let home = volume.home.index;
+    let reported = Reported::of(tables, &volume.deployment, &[home].into())?;
+    Ok(is_gone(tables, home)? || reported.service(&volume.service).serving.is_empty())
+}
+
+/// Whether a target still runs the service from before a restore of the cluster. It has the only
+/// copy of its release, and perhaps newer data than the backup knows of.
+fn is_kept_running<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, TablesError> {
+    let keepers = Deployment::load(tables, &volume.deployment)?.keeping();
+    let keepers = &keepers - lost_of(tables, &keepers)?;
+    let reported = Reported::of(tables, &volume.deployment, &keepers)?;
+    Ok(!reported.service(&volume.service).with_data.is_empty())
+}
+
+/// Whether a transfer of `volume` could begin, once the commands before it have ended.
+pub(crate) fn is_possible<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, TablesError> {
+    match release_of(tables, volume) {
+        Err(RuleError::Tables(error)) => Err(error),
+        release => Ok(release.is_ok() && !is_kept_running(tables, volume)?),
+    }
 }
 
 /// Refuses a target that could not run the services of `volume`.
@@ -173,7 +193,10 @@ pub(super) fn due_step<T: ReadTables>(
 
     let waited = now.since(transfer.since);
     let (is_over, awaited) = match transfer.stage {
-        Stage::Waiting => (may_switch(tables, volume)?, "a rollout or a migration did not end"),
+        Stage::Waiting => (
+            is_down(tables, volume)? || may_switch(tables, volume)?,
+            "a rollout or a migration did not end",
+        ),
         Stage::StoppingUsers => {
             (halt::have_users_stopped(tables, volume)?, "the application did not stop")
         }
