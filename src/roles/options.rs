@@ -8,7 +8,7 @@ use swell_agent::{AgentOptions, Policy};
 use swell_artifacts::store::ContentSettings;
 use swell_backup::Schedule;
 use swell_cli::{
-    Globals,
+    Globals, role_file,
     roles::{
         AgentArgs, DevArgs, GatewayArgs, MemberArgs, PrometheusArgs, RunnerArgs, ServerArgs,
         Tuning, Upstream, default_data_dir,
@@ -99,6 +99,7 @@ pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
         cache_bytes_max: args.cache_size.0,
         webhooks,
         backup,
+        settings: args.tuning.file.starts_with(role_file::FOLDER).then(|| role_file::FOLDER.into()),
         vault: table(&args.tuning, "vault")?,
         prometheus: prometheus(args.prometheus)?,
         content,

@@ -10,9 +10,14 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use swell_artifacts::store::{ContentStore, Embedded, EmbeddedOptions};
-use swell_backup::{Backup, Destination, RecoveryKey, count_missing_objects, recovery_point};
+use swell_backup::{
+    Address, Backup, RecoveryKey, Remains, ServerData, count_missing_objects, recovery_point,
+};
 use swell_cli::{
-    recovery::{BackupFile, NewGeneration, RESTORED_MARK, Recovery},
+    recovery::{
+        BackupFile, DestinationAddress, ExtractedVolume, FoundBackup, NewGeneration, RESTORED_MARK,
+        Recovery, RestoreSource, SavedFile,
+    },
     roles::MemberArgs,
 };
 use swell_raft::{Node, offline::OfflineFolder};
@@ -32,7 +37,7 @@ use swell_system::{
     crash,
     files::{Survives, replace},
 };
-use swell_values::{principal::Principal, units::Timestamp};
+use swell_values::{ids::PipelineName, principal::Principal, units::Timestamp};
 use swell_wire::interfaces::{Proposal, Proposer as _};
 use tokio::runtime::Handle;
 
@@ -75,7 +80,7 @@ impl Recovery for LocalRecovery {
         };
 
         let (manifest, begun) =
-            restore_into(open(backup)?, &data, &options::member(nowhere)?.info())?;
+            restore_file(open(backup)?, &data, &options::member(nowhere)?.info())?;
         let missing = begun.missing_objects;
         ensure!(
             missing == 0,
@@ -112,24 +117,95 @@ impl Recovery for LocalRecovery {
         let member = options::member(server)?;
         let data = &member.data;
         let info = member.info();
-        private_folder(data)?;
-        let lock =
-            File::open(data).with_context(|| format!("failed to open {}", data.display()))?;
-        lock.try_lock().with_context(|| {
-            format!(
-                "another restore or recovery is running on {}; wait until it has finished",
-                data.display()
-            )
-        })?;
+        let _lock = lock(data)?;
         match backup {
-            Some(backup) => restore(open(backup)?, data, &info),
+            Some(backup) => {
+                let backup = open(backup)?;
+                restore(data, "", || Ok(restore_file(backup, data, &info)?.1))
+            }
             None => recover(data, &info),
         }
     }
+
+    fn inspect(&self, source: &RestoreSource) -> Result<FoundBackup> {
+        let backup = open_remains(source)?.newest_backup()?;
+        let machine = backup.machine().clone();
+        let saved = |(name, file): (String, swell_backup::SavedFile)| {
+            (name, SavedFile { mode: file.mode, bytes: file.bytes })
+        };
+        Ok(FoundBackup {
+            generation: backup.point().generation,
+            at: backup.at().0,
+            servers: backup.point().servers.len(),
+            machine: machine.name,
+            files: machine.files.into_iter().map(saved).collect(),
+        })
+    }
+
+    fn restore(&self, source: &RestoreSource, server: MemberArgs) -> Result<u64> {
+        let member = options::member(server)?;
+        let data = &member.data;
+        let remains = open_remains(source)?;
+        let _lock = lock(data)?;
+        let origin = &source.address.location;
+        let mark = fs::read_to_string(data.join(RESTORED_MARK));
+        let is_done = mark.is_ok_and(|mark| mark == *origin) && data.join("state").exists();
+        if is_done && !Unfinished::Restore.is_marked(data) {
+            return Ok(0);
+        }
+
+        let begun = restore(data, origin, || {
+            let into = open_empty(data)?;
+            let manifest = remains.restore(&remains.newest_backup()?, &into)?;
+            let mut further = convert(&into)?;
+            further.extend(remains.take_over(&into, data)?);
+            let seal_key = remains.seal_key().clone();
+            begin_generation(into, data, &member.info(), seal_key, manifest.point.index, further)
+        })?;
+        Ok(begun.missing_objects)
+    }
+
+    fn extract(
+        &self,
+        source: &RestoreSource,
+        into: &Path,
+        pipeline: Option<&PipelineName>,
+    ) -> Result<Vec<ExtractedVolume>> {
+        let shown = |volume: swell_backup::Extracted| ExtractedVolume {
+            pipeline: volume.deployment.pipeline.to_string(),
+            environment: volume.deployment.environment.to_string(),
+            folder: volume.folder.display().to_string(),
+            snapshot: volume.snapshot,
+            until: volume.until.0,
+            postgres: volume.postgres.map(|data| data.display().to_string()),
+        };
+        Ok(open_remains(source)?.extract(into, pipeline)?.into_iter().map(shown).collect())
+    }
 }
 
-fn open(backup: &BackupFile) -> Result<Backup> {
+fn open(backup: &BackupFile) -> Result<Backup<'static>> {
     Ok(Backup::open(&backup.file, &RecoveryKey::read(&backup.key)?)?)
+}
+
+fn open_remains(source: &RestoreSource) -> Result<Remains> {
+    let key = RecoveryKey::read(&source.key)?;
+    let DestinationAddress { location, endpoint, region, credentials } = source.address.clone();
+    let address = Address { location, endpoint, region, credentials: credentials.map(Into::into) };
+    Remains::open(address, &key, source.generation, source.skips_damaged)
+        .with_context(|| format!("failed to open {}", source.address.location))
+}
+
+/// Creates a data directory, and keeps other restores and recoveries out of it.
+fn lock(data: &Path) -> Result<File> {
+    private_folder(data)?;
+    let lock = File::open(data).with_context(|| format!("failed to open {}", data.display()))?;
+    lock.try_lock().with_context(|| {
+        format!(
+            "another restore or recovery is running on {}; wait until it has finished",
+            data.display()
+        )
+    })?;
+    Ok(lock)
 }
 
 fn open_content(data: &Path) -> Result<Arc<dyn ContentStore>> {
@@ -150,7 +226,13 @@ fn check_unused(data: &Path) -> Result<()> {
     Ok(())
 }
 
-fn restore(backup: Backup, data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
+/// Lets `fill` restore a cluster in `data`, and removes all that it wrote if it fails. `origin` is
+/// the destination that it reads, if it reads one.
+fn restore(
+    data: &Path,
+    origin: &str,
+    fill: impl FnOnce() -> Result<NewGeneration>,
+) -> Result<NewGeneration> {
     let clear = || {
         let written = FOLDERS
             .iter()
@@ -166,42 +248,42 @@ fn restore(backup: Backup, data: &Path, info: &ServerInfo) -> Result<NewGenerati
     check_unused(data)?;
     Unfinished::Restore.begin(data)?;
     clear()?;
-    let restored = restore_into(backup, data, info);
+    let restored = fill();
     if restored.is_ok() {
-        replace(&data.join(RESTORED_MARK), b"", Survives::PowerCuts)
+        replace(&data.join(RESTORED_MARK), origin.as_bytes(), Survives::PowerCuts)
             .with_context(|| format!("failed to write in {}", data.display()))?;
     }
     if restored.is_ok() || clear().is_ok() {
         Unfinished::Restore.finish(data)?;
     }
-    Ok(restored?.1)
+    restored
 }
 
-fn restore_into(
-    backup: Backup,
+fn open_empty(data: &Path) -> Result<ServerData> {
+    Ok(ServerData { folder: OfflineFolder::open(data)?, content: open_content(data)? })
+}
+
+fn restore_file(
+    backup: Backup<'_>,
     data: &Path,
     info: &ServerInfo,
 ) -> Result<(BackupManifest, NewGeneration)> {
     let seal_key = SealKey::from_hex(str::from_utf8(&backup.seal_key).unwrap_or_default())?;
-    let destination =
-        Destination { folder: OfflineFolder::open(data)?, content: open_content(data)? };
-    let manifest = backup.read(Some(&destination))?;
-    destination.compare(&manifest)?;
-    destination.folder.apply_log().context("failed to convert the state of the backup")?;
-
-    let left_out = left_out_artifacts(&destination.folder.state().view())?;
-    let abandon = left_out
-        .chunks(ARTIFACTS_AT_ONCE)
-        .map(|some| ArtifactAction::Abandon { digests: some.to_vec() }.into());
-    let begun = begin_generation(
-        destination,
-        data,
-        info,
-        seal_key,
-        manifest.point.index,
-        abandon.collect(),
-    )?;
+    let into = open_empty(data)?;
+    let manifest = backup.read(Some(&into))?;
+    into.compare(&manifest)?;
+    let further = convert(&into)?;
+    let begun = begin_generation(into, data, info, seal_key, manifest.point.index, further)?;
     Ok((manifest, begun))
+}
+
+/// Brings a restored state to this version. Returns the commands that give up the artifacts which
+/// a backup leaves out.
+fn convert(restored: &ServerData) -> Result<Vec<Action>> {
+    restored.folder.apply_log().context("failed to convert the state of the backup")?;
+    let left_out = left_out_artifacts(&restored.folder.state().view())?;
+    let abandon = |some: &[_]| ArtifactAction::Abandon { digests: some.to_vec() }.into();
+    Ok(left_out.chunks(ARTIFACTS_AT_ONCE).map(abandon).collect())
 }
 
 fn open_survivor(data: &Path) -> Result<OfflineFolder> {
@@ -225,7 +307,7 @@ fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
     folder.apply_log().context("failed to apply the rest of the log")?;
     let after = folder.last_index();
     let begun =
-        begin_generation(Destination { folder, content }, data, info, seal_key, after, Vec::new())?;
+        begin_generation(ServerData { folder, content }, data, info, seal_key, after, Vec::new())?;
     Unfinished::Recovery.finish(data)?;
     Ok(begun)
 }
@@ -238,7 +320,7 @@ fn authority_in(folder: &OfflineFolder) -> Result<Authority> {
 /// Continues the log after the index `after`, with a new server as the only member, and applies the
 /// `further` actions. Safe to repeat after a crash.
 fn begin_generation(
-    Destination { folder, content }: Destination,
+    ServerData { folder, content }: ServerData,
     data: &Path,
     info: &ServerInfo,
     seal_key: SealKey,

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use swell_artifacts::store::{ContentSettings, ContentStore};
-use swell_backup::{Backups, Schedule};
+use swell_backup::{Backups, DestinationAccess, Keeper, Schedule};
 use swell_git::{GitSettings, Mirrors};
 use swell_http::{Api, ApiTls, CertificateFiles, GivenCertificate};
 use swell_integrations::{
@@ -60,7 +60,10 @@ pub struct Options {
     pub quota: swell_http::Quota,
     pub cache_bytes_max: u64,
     pub webhooks: Vec<WebhookSettings>,
+    /// The `[backup]` of a file from version 0.2.0.
     pub backup: Option<Schedule>,
+    /// The directory of this machine's configuration files, which the destination gets a copy of.
+    pub settings: Option<PathBuf>,
     pub vault: Option<VaultSettings>,
     pub prometheus: Option<PrometheusSettings>,
     pub content: ContentSettings,
@@ -146,6 +149,8 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     )
     .await?;
 
+    let destination =
+        DestinationAccess::new(node.clone(), member.identity.seal_key.clone(), data.clone());
     let proposer: Arc<dyn Proposer> = Arc::new(node.clone());
     if let Some(vault) = vault.clone() {
         tokio::spawn(stop.clone().run_until_cancelled_owned(vault.keep_token()));
@@ -179,7 +184,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     let snapshots = swell_snapshots::SnapshotStore {
         content: Arc::clone(&content),
         seal_key: member.identity.seal_key.clone(),
-        fallback: None,
+        fallback: Some(Arc::new(destination.clone())),
     };
     let tree = swell_actors::start(swell_actors::Options {
         describe: swell_http::describe_condition,
@@ -202,10 +207,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     .await?;
 
     let sessions: Arc<dyn SessionSink> = Arc::new(tree.sessions());
-    let backups =
-        Backups::new(node.clone(), Arc::clone(&content), member.identity.seal_key.to_hex());
-    let scheduled = Schedule::follow(options.backup.clone(), backups.clone());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(scheduled));
+    let backups = start_backups(&options, &member, &content, &destination, &stop);
 
     let api = Api {
         node: node.clone(),
@@ -217,6 +219,7 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         secrets,
         git: Some(repositories),
         backups: Some(backups),
+        destination: Some(destination),
         commits,
         options: swell_http::Options {
             limits,
@@ -234,6 +237,34 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     tracing::info!(address = %listener.local_addr()?, data = %data.display(), agents_max, "server is ready");
     let listeners = loopback.into_iter().chain([listener]).collect();
     serve_until_stopped(listeners, api, member, tree, runner, &data, &stop).await
+}
+
+/// Keeps the destination up to date, and follows the schedule of backups, until `stop`.
+fn start_backups(
+    options: &Options,
+    member: &Member,
+    content: &Arc<dyn ContentStore>,
+    destination: &DestinationAccess,
+    stop: &CancellationToken,
+) -> Backups {
+    let seal_key = member.identity.seal_key.clone();
+    let backups = Backups::new(member.node.clone(), Arc::clone(content), seal_key);
+    let keeper = Keeper {
+        backups: backups.clone(),
+        access: destination.clone(),
+        name: member.info.name.to_string(),
+        settings: options.settings.clone(),
+    };
+    tokio::spawn(stop.clone().run_until_cancelled_owned(keeper.run()));
+
+    if options.backup.is_some() {
+        tracing::warn!(
+            "`[backup]` saves no data of services; replace it with `swell backup destination set`"
+        );
+    }
+    let scheduled = Schedule::follow(options.backup.clone(), backups.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(scheduled));
+    backups
 }
 
 /// Serves the API and keeps the runner alive. Then stops the runner, the actors and the node.
@@ -433,6 +464,7 @@ mod tests {
             cache_bytes_max: 0,
             webhooks: Vec::new(),
             backup: None,
+            settings: None,
             vault: None,
             prometheus: None,
             content: ContentSettings::default(),

@@ -34,7 +34,10 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("projections", &["model", "rules", "raft"]),
     ("artifacts", &["model", "peers", "system"]),
     ("snapshots", &["model", "security", "artifacts"]),
-    ("backup", &["model", "rules", "storage", "raft", "artifacts", "snapshots", "system"]),
+    (
+        "backup",
+        &["model", "rules", "storage", "raft", "artifacts", "snapshots", "security", "system"],
+    ),
     ("git", &["model", "system"]),
     ("repositories", &["model", "rules", "security", "git", "artifacts", "raft", "system"]),
     (

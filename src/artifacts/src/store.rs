@@ -5,8 +5,10 @@
 //! - `embedded`, `layout`, `uploads`, `scrubbing`: the store on one disk
 //! - `replicated`, `repair`, `servers`, `protocol`: the store on the disks of several servers
 //! - `s3`, `bucket`: the store in an S3 bucket
+//! - `bucket_files`: small files in a bucket, by name, for the destination of backups
 
 mod bucket;
+mod bucket_files;
 mod count;
 pub mod embedded;
 mod interface;
@@ -28,6 +30,7 @@ mod uploads;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
+pub use bucket_files::{BucketFiles, Entry};
 pub use embedded::Embedded;
 pub use interface::{
     ByteStream, ContentStore, Scrubbed, ServerUsage, StoreError, Stored, Totals, UploadId,
@@ -37,6 +40,6 @@ use interface::{LISTED_MAX, Result, check_range, first_of};
 pub use options::{ContentSettings, EmbeddedOptions};
 pub use replicated::Replicated;
 pub use s3::S3Store;
-pub use s3_settings::{S3Settings, S3SettingsError};
+pub use s3_settings::{BucketAddress, S3Settings, S3SettingsError};
 pub use servers::Voters;
 pub use swell_records::cluster::Level;

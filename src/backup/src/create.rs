@@ -30,6 +30,7 @@ use swell_raft::Node;
 use swell_records::{
     backup::BackupManifest, cluster::Cluster, command::ClusterAction, tables::Table,
 };
+use swell_security::SealKey;
 use swell_storage::{EventStore, EventsError, View, dump};
 use swell_values::{digest::Digest, event_seq::EventSeq, principal::Principal};
 use swell_wire::interfaces::{Proposal, Proposer as _};
@@ -46,28 +47,22 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub struct Backups {
     pub(crate) node: Node,
-    content: Arc<dyn ContentStore>,
-    seal_key: Arc<Zeroizing<String>>,
+    pub(crate) content: Arc<dyn ContentStore>,
+    pub(crate) seal_key: SealKey,
     /// Allows one stream at a time, because each occupies a processor.
     streams: Arc<Semaphore>,
 }
 
 impl Backups {
-    /// Creates the source of backups of `node` and `content`. `seal_key` is the content of the seal
-    /// key's file.
-    pub fn new(node: Node, content: Arc<dyn ContentStore>, seal_key: String) -> Self {
-        Self {
-            node,
-            content,
-            seal_key: Arc::new(Zeroizing::new(seal_key)),
-            streams: Arc::new(Semaphore::new(1)),
-        }
+    /// Creates the source of backups of `node` and `content`.
+    pub fn new(node: Node, content: Arc<dyn ContentStore>, seal_key: SealKey) -> Self {
+        Self { node, content, seal_key, streams: Arc::new(Semaphore::new(1)) }
     }
 
     /// Returns the seal key, after recording in the audit log who received it.
     pub async fn export_seal_key(&self, by: Principal) -> Result<String> {
         self.node.propose(Proposal::new(ClusterAction::ExportSealKey, by)).await?;
-        Ok(self.seal_key.as_str().to_owned())
+        Ok(self.seal_key.to_hex())
     }
 
     /// Streams a backup. The stream ends without an error only if the backup is complete and
@@ -121,24 +116,29 @@ impl Backups {
         out: impl Write,
     ) -> Result<BackupManifest> {
         let mut writer = Writer::new(out, recipients, &recovery_point(&view)?)?;
-        writer.frame(Section::SealKey, self.seal_key.as_bytes())?;
-        // Write the events first, because holding the view does not keep the archiver from removing
-        // them.
-        let cluster = Cluster::load(&view)?;
-        self.wait_for_events(&cluster)?;
-        write_events(&mut writer, &self.node.events(), &cluster)?;
-        for table in Table::ALL {
-            dump::export(&view, table, |run| {
-                writer.totals.state_bytes += run.len() as u64;
-                writer.frame(Section::State(table), run)
-            })?;
-        }
-
+        self.write_state(&view, &mut writer)?;
         let (objects, unreadable) = essential_objects(&view, &self.content)?;
         drop(view);
         writer.totals.missing_objects = unreadable;
         objects.into_iter().try_for_each(|digest| self.write_object(&mut writer, digest))?;
         writer.finish()
+    }
+
+    /// Writes all of a backup but its objects.
+    pub(crate) fn write_state(&self, view: &View, writer: &mut Writer<impl Write>) -> Result<()> {
+        writer.frame(Section::SealKey, Zeroizing::new(self.seal_key.to_hex()).as_bytes())?;
+        // Write the events first, because holding the view does not keep the archiver from removing
+        // them.
+        let cluster = Cluster::load(view)?;
+        self.wait_for_events(&cluster)?;
+        write_events(writer, &self.node.events(), &cluster)?;
+        for table in Table::ALL {
+            dump::export(view, table, |run| {
+                writer.totals.state_bytes += run.len() as u64;
+                writer.frame(Section::State(table), run)
+            })?;
+        }
+        Ok(())
     }
 
     fn wait_for_events(&self, cluster: &Cluster) -> Result<()> {
@@ -154,20 +154,38 @@ impl Backups {
     /// Writes one object. A lost object is only counted, because a backup without it is better than
     /// none.
     fn write_object(&self, writer: &mut Writer<impl Write>, digest: Digest) -> Result<()> {
-        let runtime = Handle::current();
-        let found = match runtime.block_on(self.find(digest)) {
-            // Continue without the object, because a backup matters most while a server is down.
-            Err(StoreError::HolderSilent(_)) => None,
-            found => found?,
-        };
-        let Some(stored) = found else {
-            tracing::warn!(%digest, "content is missing, backing up without it");
+        let Some(stored) = self.available(digest)? else {
             writer.totals.missing_objects += 1;
             return Ok(());
         };
         writer.value(Section::Object, &(digest, stored.size))?;
+        self.read_object(stored, |part| writer.frame(Section::Content, part))?;
+        writer.totals.objects += 1;
+        writer.totals.object_bytes += stored.size;
+        Ok(())
+    }
 
-        let mut chunks = runtime.block_on(self.content.get_range(digest, 0..stored.size))?;
+    /// Finds an object for a backup. None if no server can deliver it.
+    pub(crate) fn available(&self, digest: Digest) -> Result<Option<Stored>> {
+        let found = match Handle::current().block_on(self.find(digest)) {
+            // Continue without the object, because a backup matters most while a server is down.
+            Err(StoreError::HolderSilent(_)) => None,
+            found => found?,
+        };
+        if found.is_none() {
+            tracing::warn!(%digest, "content is missing, backing up without it");
+        }
+        Ok(found)
+    }
+
+    /// Passes the parts of an object to `each`, and fails if they were not all of it, intact.
+    pub(crate) fn read_object(
+        &self,
+        Stored { digest, size }: Stored,
+        mut each: impl FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let runtime = Handle::current();
+        let mut chunks = runtime.block_on(self.content.get_range(digest, 0..size))?;
         let mut hash = Sha256::new();
         let next = |chunks: &mut ByteStream| {
             let chunk = runtime
@@ -180,7 +198,7 @@ impl Backups {
 
         while let Ok(Some(chunk)) = next(&mut chunks) {
             hash.update(&chunk);
-            chunk.chunks(CHUNK_BYTES).try_for_each(|part| writer.frame(Section::Content, part))?;
+            chunk.chunks(CHUNK_BYTES).try_for_each(&mut each)?;
         }
 
         if Digest(hash.finalize().into()) != digest {
@@ -188,9 +206,6 @@ impl Backups {
             runtime.block_on(self.content.scrub(digest))?;
             return Err(BackupError::Object(digest));
         }
-
-        writer.totals.objects += 1;
-        writer.totals.object_bytes += stored.size;
         Ok(())
     }
 

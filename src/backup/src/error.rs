@@ -52,6 +52,25 @@ pub enum BackupError {
     Object(Digest),
     #[error("the restored {0} does not match the backup; check this machine's disk and memory")]
     Differs(String),
+    #[error("the destination has no backup of a cluster; check its location")]
+    NoBackup,
+    #[error("the destination has no such snapshot; check the name of the pipeline")]
+    NoSnapshot,
+    #[error("the destination has no backup of generation {0}; it has the generations {1:?}")]
+    NoSuchGeneration(u64, Vec<u64>),
+    #[error(
+        "several clusters wrote to this destination at the same time, as in a drill; name the real one with --generation: {0}"
+    )]
+    AmbiguousGeneration(String),
+    #[error(
+        "{what} is damaged in the destination: {why}; add --skip-damaged to use what is intact"
+    )]
+    Spoiled { what: String, why: String },
+    #[error("the cluster of generation {0} has written to the destination within the last minute")]
+    StillAlive(u64),
+    /// The destination cannot be used, or an object cannot be read.
+    #[error(transparent)]
+    Io(#[from] io::Error),
     #[error(transparent)]
     File(#[from] FileError),
     #[error(transparent)]

@@ -1,13 +1,14 @@
 //! The file format of a backup: a sequence of frames, compressed with zstd and encrypted with age.
 //! A frame consists of its section's name and a payload, each prefixed with its length. The last
 //! frame is the manifest, which has the hash of each section. The format contains no file paths.
+//! A destination gets the plain frames, because it compresses and encrypts its objects itself.
 
 use std::{
     collections::BTreeMap,
-    io::{self, BufReader, Read, Write},
+    io::{self, Read, Write},
 };
 
-use age::{DecryptError, Decryptor, Encryptor, stream::StreamWriter};
+use age::stream::StreamWriter;
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
 
@@ -26,9 +27,6 @@ use swell_values::digest::Digest;
 pub(crate) const MAGIC: [u8; 15] = *b"swell backup 1\n";
 
 const FRAME_BYTES_MAX: usize = 32 << 20;
-/// Maximum size of the age header, which fits the maximum number of recipients. age itself would
-/// read a header of any length into memory.
-const AGE_HEADER_BYTES_MAX: u64 = 32 << 10;
 /// Bounds the memory of decompressing to 8 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
 /// The fastest level, because a server has other work to do.
@@ -105,25 +103,47 @@ impl Hashes {
 
 /// Writes the frames of a backup.
 pub(crate) struct Writer<W: Write> {
-    out: zstd::Encoder<'static, StreamWriter<W>>,
+    out: Out<W>,
     hashes: Hashes,
     point: RecoveryPoint,
     pub totals: BackupTotals,
 }
 
+enum Out<W: Write> {
+    Encrypted(Box<zstd::Encoder<'static, StreamWriter<W>>>),
+    Plain(W),
+}
+
+impl<W: Write> Out<W> {
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Encrypted(out) => out.write_all(bytes),
+            Self::Plain(out) => out.write_all(bytes),
+        }
+    }
+
+    fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Encrypted(out) => out.finish()?.finish()?.flush(),
+            Self::Plain(_) => Ok(()),
+        }
+    }
+}
+
 impl<W: Write> Writer<W> {
     pub fn new(out: W, recipients: &Recipients, point: &RecoveryPoint) -> Result<Self> {
-        let begin = || {
-            let encryptor = Encryptor::with_recipients(
-                recipients.0.iter().map(|key| key as &dyn age::Recipient),
-            );
-            let encrypted =
-                encryptor.map_err(|error| io::Error::other(error.to_string()))?.wrap_output(out)?;
-            let mut out = zstd::Encoder::new(encrypted, COMPRESSION_LEVEL)?;
-            out.write_all(&MAGIC).map(|()| out)
-        };
+        let out =
+            recipients.encrypt(out).and_then(|out| zstd::Encoder::new(out, COMPRESSION_LEVEL));
+        Self::begin(Out::Encrypted(Box::new(out.map_err(BackupError::Write)?)), point)
+    }
 
-        let out = begin().map_err(BackupError::Write)?;
+    /// Writes frames that `out` must encrypt.
+    pub fn plain(out: W, point: &RecoveryPoint) -> Result<Self> {
+        Self::begin(Out::Plain(out), point)
+    }
+
+    fn begin(mut out: Out<W>, point: &RecoveryPoint) -> Result<Self> {
+        out.write_all(&MAGIC).map_err(BackupError::Write)?;
         let mut writer = Self {
             out,
             hashes: Hashes::default(),
@@ -164,40 +184,26 @@ impl<W: Write> Writer<W> {
         let sections = std::mem::take(&mut self.hashes).finish();
         let manifest = BackupManifest { point: self.point.clone(), sections, totals: self.totals };
         self.value(Section::Manifest, &manifest)?;
-        self.out
-            .finish()
-            .and_then(StreamWriter::finish)
-            .and_then(|mut out| out.flush())
-            .map_err(BackupError::Write)?;
+        self.out.finish().map_err(BackupError::Write)?;
         Ok(manifest)
     }
 }
 
 /// Reads the frames of a file that may be hostile.
-pub(crate) struct Reader {
-    input: Box<dyn Read>,
+pub(crate) struct Reader<'a> {
+    input: Box<dyn Read + 'a>,
     hashes: Hashes,
 }
 
-impl Reader {
-    pub fn new(mut input: impl Read + 'static, key: &RecoveryKey) -> Result<Self> {
-        let mut head = Vec::new();
-        input.by_ref().take(AGE_HEADER_BYTES_MAX).read_to_end(&mut head).map_err(damaged)?;
-        Decryptor::new_buffered(&head[..])
-            .map_err(|_| damaged("it does not begin with an `age` encryption header"))?;
-
-        let decryptor = Decryptor::new_buffered(BufReader::new(io::Cursor::new(head).chain(input)))
-            .map_err(damaged)?;
-        let decrypted =
-            decryptor.decrypt(std::iter::once(&key.0 as &dyn age::Identity)).map_err(|error| {
-                match error {
-                    DecryptError::NoMatchingKeys => BackupError::WrongKey,
-                    error => damaged(error),
-                }
-            })?;
-
-        let mut input = zstd::Decoder::new(decrypted).map_err(damaged)?;
+impl<'a> Reader<'a> {
+    pub fn new(input: impl Read + 'a, key: &RecoveryKey) -> Result<Self> {
+        let mut input = zstd::Decoder::new(key.decrypt(input)?).map_err(damaged)?;
         input.window_log_max(WINDOW_LOG_MAX).map_err(damaged)?;
+        Self::plain(input)
+    }
+
+    /// Reads what [`Writer::plain`] wrote.
+    pub fn plain(input: impl Read + 'a) -> Result<Self> {
         let mut reader = Self { input: Box::new(input), hashes: Hashes::default() };
         if reader.bytes(MAGIC.len())? != MAGIC {
             return Err(damaged("its format is unknown to this version"));

@@ -3,20 +3,25 @@
 
 use std::{
     fs::{self, File},
-    io::{Read as _, Write as _},
+    io::{self, BufReader, Read, Write},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
-use age::{pq, secrecy::ExposeSecret as _};
+use age::{
+    DecryptError, Decryptor, Encryptor, pq, secrecy::ExposeSecret as _, stream::StreamWriter,
+};
 use zeroize::Zeroizing;
 
-use crate::error::{BackupError, Result};
+use crate::error::{BackupError, Result, damaged};
 use swell_records::backup::recipients_in;
 use swell_system::files::failed;
 
 const RECIPIENTS_MAX: usize = 16;
 const KEY_FILE_BYTES_MAX: usize = 16 << 10;
+/// Maximum size of the age header, which fits the maximum number of recipients. age itself would
+/// read a header of any length into memory.
+const AGE_HEADER_BYTES_MAX: u64 = 32 << 10;
 
 /// The secret that opens backups.
 pub struct RecoveryKey(pub(crate) pq::Identity);
@@ -52,6 +57,23 @@ impl RecoveryKey {
             .find_map(|line| line.trim().parse().ok());
         key.map(Self).ok_or_else(|| BackupError::NoKey(path.to_owned()))
     }
+
+    /// Opens what [`Recipients::encrypt`] wrote. The input may be hostile.
+    pub(crate) fn decrypt<R: Read>(&self, mut input: R) -> Result<impl Read + use<R>> {
+        let mut head = Vec::new();
+        input.by_ref().take(AGE_HEADER_BYTES_MAX).read_to_end(&mut head).map_err(damaged)?;
+        Decryptor::new_buffered(&head[..])
+            .map_err(|_| damaged("it does not begin with an `age` encryption header"))?;
+
+        let decryptor = Decryptor::new_buffered(BufReader::new(io::Cursor::new(head).chain(input)))
+            .map_err(damaged)?;
+        decryptor.decrypt(std::iter::once(&self.0 as &dyn age::Identity)).map_err(|error| {
+            match error {
+                DecryptError::NoMatchingKeys => BackupError::WrongKey,
+                error => damaged(error),
+            }
+        })
+    }
 }
 
 /// The public keys that a backup is encrypted to. The recovery key of any one of them opens the
@@ -68,6 +90,13 @@ impl Recipients {
             .filter(|keys| (1..=RECIPIENTS_MAX).contains(&keys.len()))
             .map(Self)
             .ok_or(BackupError::Recipients(RECIPIENTS_MAX))
+    }
+
+    /// Encrypts what is written for all recipients. The caller must finish the writer.
+    pub(crate) fn encrypt<W: Write>(&self, out: W) -> io::Result<StreamWriter<W>> {
+        let keys = self.0.iter().map(|key| key as &dyn age::Recipient);
+        let encryptor = Encryptor::with_recipients(keys);
+        encryptor.map_err(|error| io::Error::other(error.to_string()))?.wrap_output(out)
     }
 
     pub(crate) fn read(files: &[PathBuf]) -> Result<Self> {

@@ -1,5 +1,5 @@
-//! Backs up a cluster to one encrypted file, and restores such a file into a data directory. This
-//! crate does not deal with HTTP or certificates.
+//! Backs up a cluster to its destination or to one encrypted file, and restores either into a data
+//! directory. This crate does not deal with HTTP or certificates.
 //!
 //! - `keys`: recovery keys, and the recipients that a backup is encrypted to
 //! - `format`: the file as compressed and encrypted frames, with a manifest at its end
@@ -7,11 +7,13 @@
 //! - `contents`: the recovery point of a state, and the objects that the state needs
 //! - `create`, `schedule`: write a backup from a running server, on request or on a schedule
 //! - `restore`: reads a backup, to verify it or to restore it into a directory
+//! - `destination`: the place off the machines that receives backups and snapshots of data
 //! - `error`: errors, with advice on how to resolve them
 
 mod chain;
 mod contents;
 mod create;
+mod destination;
 mod error;
 mod format;
 mod keys;
@@ -23,7 +25,10 @@ mod tests;
 
 pub use contents::{count_missing_objects, recovery_point};
 pub use create::Backups;
+pub use destination::{
+    Address, DestinationAccess, Extracted, Keeper, MachineFiles, Remains, SavedFile, StoredBackup,
+};
 pub use error::BackupError;
 pub use keys::{Recipients, RecoveryKey};
-pub use restore::{Backup, Destination};
+pub use restore::{Backup, ServerData};
 pub use schedule::{Schedule, ScheduleSettings};

@@ -2,7 +2,12 @@
 //! Blocking, and must run on one of the runtime's threads. The caller handles the cluster's
 //! generation and membership.
 
-use std::{fs::File, path::Path, sync::Arc};
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -29,34 +34,38 @@ use swell_values::{digest::Digest, event_seq::EventSeq};
 
 /// Objects that are listed at once.
 const PAGE: usize = 1000;
+const CHUNK_BYTES: u64 = 256 << 10;
 
 /// An opened backup, of which the recovery point and the seal key have been read.
-pub struct Backup {
-    reader: Reader,
+pub struct Backup<'a> {
+    reader: Reader<'a>,
     pub point: RecoveryPoint,
     /// The content of the seal key's file.
     pub seal_key: Zeroizing<Vec<u8>>,
 }
 
 /// The empty databases and content store that a backup is restored into.
-pub struct Destination {
+pub struct ServerData {
     pub folder: OfflineFolder,
     pub content: Arc<dyn ContentStore>,
 }
 
-impl Backup {
+impl<'a> Backup<'a> {
     /// Opens the backup in `file`.
     pub fn open(file: &Path, key: &RecoveryKey) -> Result<Self> {
-        let mut reader = Reader::new(File::open(file).map_err(failed("open", file))?, key)?;
+        Self::begin(Reader::new(File::open(file).map_err(failed("open", file))?, key)?)
+    }
+
+    pub(crate) fn begin(mut reader: Reader<'a>) -> Result<Self> {
         let point = decode(&reader.frame_of(Section::Point)?)?;
         let seal_key = Zeroizing::new(reader.frame_of(Section::SealKey)?);
         Ok(Self { reader, point, seal_key })
     }
 
-    /// Reads the rest of the backup, and restores it into `destination` if one is given. Verifies
+    /// Reads the rest of the backup, and restores it into `into` if one is given. Verifies
     /// the hashes of all sections and objects, and the chain of events. After an error,
-    /// `destination` is unusable.
-    pub fn read(mut self, destination: Option<&Destination>) -> Result<BackupManifest> {
+    /// `into` is unusable.
+    pub fn read(mut self, into: Option<&ServerData>) -> Result<BackupManifest> {
         let mut chain = Chain::new();
         let manifest: BackupManifest = loop {
             let (section, payload) = self.reader.frame()?;
@@ -66,22 +75,24 @@ impl Backup {
                     chain
                         .follow(&events)
                         .map_err(|seq| damaged(format!("event {seq} breaks the hash chain")))?;
-                    destination.map_or(Ok(()), |to| to.folder.events().append(&events))?;
+                    into.map_or(Ok(()), |to| to.folder.events().append(&events))?;
                 }
                 Section::Gap => {
                     let last: EventSeq = decode(&payload)?;
                     chain.skip();
-                    destination.map_or(Ok(()), |to| to.folder.events().skip_to(last))?;
+                    into.map_or(Ok(()), |to| to.folder.events().skip_to(last))?;
                 }
                 Section::State(table) => {
-                    destination.map_or(Ok(()), |to| {
+                    into.map_or(Ok(()), |to| {
                         dump::import(&to.folder.state().current(), table, &payload)
                     })?;
                 }
                 Section::Object => {
                     let (digest, size) = decode(&payload)?;
-                    match destination {
-                        Some(to) => self.store_object(digest, size, to)?,
+                    match into {
+                        Some(to) => {
+                            to.store(digest, size, |each| self.read_object(digest, size, each))??
+                        }
                         None => self.read_object(digest, size, drop)?,
                     }
                 }
@@ -90,14 +101,14 @@ impl Backup {
                     return Err(damaged(format!("{} is out of place", section.name())));
                 }
             }
-            destination.map_or(Ok(()), |to| to.check_space(payload.len() as u64))?;
+            into.map_or(Ok(()), |to| to.check_space(payload.len() as u64))?;
         };
 
         self.reader.finish(&manifest)?;
         if manifest.point != self.point || !chain.may_end_at(self.point.event_head) {
             return Err(damaged("its events do not lead to its recovery point"));
         }
-        destination.map_or(Ok(()), |to| dump::flush(&to.folder.state().current()))?;
+        into.map_or(Ok(()), |to| dump::flush(&to.folder.state().current()))?;
         Ok(manifest)
     }
 
@@ -124,23 +135,49 @@ impl Backup {
             Err(damaged(format!("object {digest} does not match its digest")))
         }
     }
-
-    fn store_object(&mut self, digest: Digest, size: u64, destination: &Destination) -> Result<()> {
-        destination.check_space(size)?;
-        let (sender, mut chunks) = mpsc::channel(1);
-        let chunks = stream::poll_fn(move |context| chunks.poll_recv(context)).map(Ok).boxed();
-        let content = Arc::clone(&destination.content);
-        let stored = tokio::spawn(async move { content.put(chunks, Some(digest)).await });
-        // If the store stops receiving, its result below gives the reason.
-        let read = self.read_object(digest, size, move |chunk| drop(sender.blocking_send(chunk)));
-        let stored = Handle::current().block_on(stored)?;
-        read?;
-        stored?;
-        Ok(())
-    }
 }
 
-impl Destination {
+impl ServerData {
+    /// Stores the object whose parts `read` passes on. An error of `read` comes as the inner one.
+    fn store<E>(
+        &self,
+        digest: Digest,
+        size: u64,
+        read: impl FnOnce(&mut dyn FnMut(Bytes)) -> Result<(), E>,
+    ) -> Result<Result<(), E>> {
+        self.check_space(size)?;
+        let (sender, mut chunks) = mpsc::channel(1);
+        let chunks = stream::poll_fn(move |context| chunks.poll_recv(context)).map(Ok).boxed();
+        let content = Arc::clone(&self.content);
+        let stored = tokio::spawn(async move { content.put(chunks, Some(digest)).await });
+        // If the store stops receiving, its result below gives the reason.
+        let read = read(&mut |chunk| drop(sender.blocking_send(chunk)));
+        drop(sender);
+        let stored = Handle::current().block_on(stored)?;
+        if read.is_ok() {
+            stored?;
+        }
+        Ok(read)
+    }
+
+    /// Stores the object that `reader` has. An error of `reader` comes as the inner one.
+    pub(crate) fn store_from(
+        &self,
+        digest: Digest,
+        size: u64,
+        reader: &mut impl Read,
+    ) -> Result<io::Result<()>> {
+        self.store(digest, size, |each| {
+            loop {
+                let mut chunk = Vec::new();
+                if reader.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0 {
+                    return Ok(());
+                }
+                each(chunk.into());
+            }
+        })
+    }
+
     /// Fails unless `needed` bytes fit on the disk. A small file can unpack to any size, and other
     /// programs may share this disk.
     fn check_space(&self, needed: u64) -> Result<()> {

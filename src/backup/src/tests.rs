@@ -3,7 +3,7 @@
 use std::{fs, path::PathBuf, sync::Arc};
 
 use crate::{
-    Backup, BackupError, Destination, Recipients, RecoveryKey,
+    Backup, BackupError, Recipients, RecoveryKey, ServerData,
     create::write_events,
     format::{MAGIC, Section, Writer},
 };
@@ -55,13 +55,9 @@ impl Fixture {
         file
     }
 
-    fn read(
-        &self,
-        file: &[u8],
-        destination: Option<&Destination>,
-    ) -> Result<BackupManifest, BackupError> {
+    fn read(&self, file: &[u8], into: Option<&ServerData>) -> Result<BackupManifest, BackupError> {
         fs::write(self.path("backup"), file).unwrap();
-        Backup::open(&self.path("backup"), &self.key)?.read(destination)
+        Backup::open(&self.path("backup"), &self.key)?.read(into)
     }
 
     fn refusal(&self, file: &[u8]) -> String {
@@ -132,18 +128,16 @@ async fn comparison_finds_a_byte_that_changed_after_it_was_restored() {
         Embedded::open(fixture.path("content"), EmbeddedOptions::default()).await.unwrap(),
     );
     let restore = move || {
-        let destination =
-            Destination { folder: OfflineFolder::open(&fixture.path("data")).unwrap(), content };
-        let manifest = fixture
-            .read(&fixture.backup(Digest::of(b"abc"), 3, b"abc"), Some(&destination))
-            .unwrap();
-        destination.compare(&manifest).unwrap();
-        let state = destination.folder.state().current();
+        let into =
+            ServerData { folder: OfflineFolder::open(&fixture.path("data")).unwrap(), content };
+        let manifest =
+            fixture.read(&fixture.backup(Digest::of(b"abc"), 3, b"abc"), Some(&into)).unwrap();
+        into.compare(&manifest).unwrap();
+        let state = into.folder.state().current();
         dump::import(&state, Table::Refs, b"\0\0\0\x01k\0\0\0\x01w").unwrap();
-        assert!(destination.compare(&manifest).unwrap_err().to_string().contains("table refs"));
+        assert!(into.compare(&manifest).unwrap_err().to_string().contains("table refs"));
         assert!(dump::import(&state, Table::Refs, &RECORD[..9]).is_err());
-        let huge =
-            fixture.read(&fixture.backup(Digest::of(b"abc"), u64::MAX, b"abc"), Some(&destination));
+        let huge = fixture.read(&fixture.backup(Digest::of(b"abc"), u64::MAX, b"abc"), Some(&into));
         assert!(matches!(huge, Err(BackupError::Space(_))), "{huge:?}");
     };
     tokio::task::spawn_blocking(restore).await.unwrap();

@@ -83,6 +83,8 @@ pub struct Api {
     pub commits: Commits,
     /// Creates backups. `None` if this server has no seal key.
     pub backups: Option<swell_backup::Backups>,
+    /// Reaches the destination of backups. `None` if this server has no seal key.
+    pub destination: Option<swell_backup::DestinationAccess>,
     pub options: Options,
 }
 

@@ -87,6 +87,13 @@ impl DataKey {
         self.open_as(Kind::Chunk, digest, object.to_vec())
     }
 
+    /// Checks that an object of any kind is intact, and was made with this key.
+    pub fn check(&self, digest: Digest, object: &[u8]) -> io::Result<()> {
+        let lists = [Kind::StreamRoot, Kind::StreamPage, Kind::WalHead, Kind::WalPage];
+        let list = lists.into_iter().find(|kind| object.starts_with(&self.header(*kind)));
+        self.open_as(list.unwrap_or(Kind::Chunk), digest, object.to_vec()).map(drop)
+    }
+
     /// The bytes with which all objects of this key begin, and no others.
     pub fn prefix(&self) -> Vec<u8> {
         [MAGIC, &self.subkey("id")[..KEY_ID_BYTES]].concat()

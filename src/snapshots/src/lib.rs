@@ -14,7 +14,7 @@
 pub mod in_store;
 mod key;
 mod objects;
-mod parallel;
+pub mod parallel;
 pub mod stream;
 pub mod tree;
 mod volume_store;

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// The number of objects that are sent or fetched at once. A server spends most of the time for an
 /// object waiting for its disk and for other servers.
-pub(crate) const TRANSFERS: usize = 8;
+pub const TRANSFERS: usize = 8;
 
 /// The number of threads that compress. The service keeps running, so it keeps some processors.
 pub(crate) fn compressors() -> usize {
@@ -15,7 +15,7 @@ pub(crate) fn compressors() -> usize {
 
 /// Applies `work` to all `items` on up to `threads` threads, and returns the results in order. No
 /// item is begun after one has failed.
-pub(crate) fn map<T: Send, U: Send>(
+pub fn map<T: Send, U: Send>(
     items: Vec<T>,
     threads: usize,
     work: impl Fn(T) -> io::Result<U> + Sync,

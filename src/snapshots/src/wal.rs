@@ -135,6 +135,27 @@ pub fn for_each_object(
     head.pieces.iter().try_for_each(|piece| visit(piece.object))
 }
 
+/// The objects of `head` that the earlier head `since` lacks, beginning with `head` itself. It
+/// reads no page that both have.
+pub fn objects_beyond(
+    key: &DataKey,
+    objects: &dyn Objects,
+    since: Option<Digest>,
+    head: Digest,
+) -> io::Result<Vec<Digest>> {
+    let earlier = load_head(key, objects, since)?;
+    let Head { pages, mut pieces } = load_head(key, objects, Some(head))?;
+    let shared = pages.iter().zip(&earlier.pages).take_while(|(one, other)| one == other).count();
+
+    let mut found = vec![head];
+    for page in &pages[shared..] {
+        found.push(*page);
+        pieces.extend(load_page(key, objects, *page)?);
+    }
+    found.extend(pieces.iter().filter(|it| !earlier.pieces.contains(it)).map(|it| it.object));
+    Ok(found)
+}
+
 /// Writes the WAL as PostgreSQL's segment files into `folder`, which must have none of them yet.
 /// Each is padded with zeros to `segment_bytes`, belongs to the owner of `folder`, and is synced.
 pub fn write_files(

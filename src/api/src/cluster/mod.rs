@@ -1,6 +1,7 @@
 //! The API's views of the cluster as a whole: its state, readiness, authority, keys and backups.
 
 mod condition;
+mod destination;
 pub mod members;
 pub mod overview;
 pub mod why;
@@ -10,7 +11,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-pub use self::condition::{ConditionView, ConditionsView};
+pub use self::{
+    condition::{ConditionView, ConditionsView},
+    destination::{DestinationView, SetDestination},
+};
 
 /// State of the cluster as this server sees it.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -107,6 +111,8 @@ pub struct BackupStatusView {
     pub missing_objects: u64,
     /// Last time at which the seal key was exported, alone or in a backup.
     pub seal_key_exported_at: Option<u64>,
+    /// The place that receives backups and snapshots. Null if the cluster has none.
+    pub destination: Option<DestinationView>,
 }
 
 /// The key with which the cluster signs provenance.

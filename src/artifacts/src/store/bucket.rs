@@ -349,7 +349,7 @@ async fn read_part(disk: &Embedded, digest: Digest, range: Range<u64>) -> Result
     Ok(bytes)
 }
 
-fn status_of<E>(error: &SdkError<E>) -> Option<u16> {
+pub(super) fn status_of<E>(error: &SdkError<E>) -> Option<u16> {
     error.raw_response().map(|response| response.status().as_u16())
 }
 

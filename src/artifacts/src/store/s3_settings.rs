@@ -58,6 +58,41 @@ impl S3Settings {
 
     /// The prefix of all keys. It is either empty or ends in a slash.
     pub(super) fn root(&self) -> String {
+        self.address().root()
+    }
+
+    fn address(&self) -> BucketAddress<'_> {
+        BucketAddress {
+            endpoint: self.endpoint.as_deref(),
+            region: self.region.as_deref(),
+            bucket: &self.bucket,
+            prefix: &self.prefix,
+        }
+    }
+
+    pub(super) fn client(&self) -> Result<Client, S3SettingsError> {
+        let address = self.address();
+        address.check().map_err(|(key, expected)| S3SettingsError::Invalid { key, expected })?;
+        let path = &self.credentials_file;
+        let text = std::fs::read_to_string(path)
+            .map_err(|source| S3SettingsError::Unreadable { path: path.clone(), source })?;
+        let credentials = credentials_in(&text)
+            .map_err(|key| S3SettingsError::Credentials { path: path.clone(), key })?;
+        Ok(address.client(credentials))
+    }
+}
+
+/// A place in a bucket.
+#[derive(Debug, Clone, Copy)]
+pub struct BucketAddress<'a> {
+    pub endpoint: Option<&'a str>,
+    pub region: Option<&'a str>,
+    pub bucket: &'a str,
+    pub prefix: &'a str,
+}
+
+impl BucketAddress<'_> {
+    pub(super) fn root(&self) -> String {
         self.prefix
             .split('/')
             .filter(|part| !part.is_empty())
@@ -65,7 +100,8 @@ impl S3Settings {
             .collect()
     }
 
-    fn check(&self) -> Result<(), S3SettingsError> {
+    /// The error names the wrong part, and what is expected there.
+    pub(super) fn check(&self) -> Result<(), (&'static str, &'static str)> {
         // With plain names, a key needs no escaping when it is the source of a copy.
         let is_plain = |name: &str| {
             !name.starts_with('.')
@@ -77,51 +113,22 @@ impl S3Settings {
                     .is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
         };
 
-        let (key, expected) = match () {
-            () if self.bucket.is_empty() || !is_plain(&self.bucket) => {
-                ("bucket", "only its name, such as `swell`")
-            }
-            () if !self.prefix.split('/').all(is_plain) => {
-                ("prefix", "letters, digits and `- _ . /`, such as `clusters/production`")
-            }
-            () if !self.endpoint.as_deref().is_none_or(is_url) => {
-                ("endpoint", "a URL without a password, such as `https://s3.example:9000`")
-            }
-            () => return Ok(()),
-        };
-        Err(S3SettingsError::Invalid { key, expected })
+        if self.bucket.is_empty() || !is_plain(self.bucket) {
+            Err(("bucket", "only its name, such as `swell`"))
+        } else if !self.prefix.split('/').all(is_plain) {
+            Err(("prefix", "letters, digits and `- _ . /`, such as `clusters/production`"))
+        } else if !self.endpoint.is_none_or(is_url) {
+            Err(("endpoint", "a URL without a password, such as `https://s3.example:9000`"))
+        } else {
+            Ok(())
+        }
     }
 
-    fn credentials(&self) -> Result<Credentials, S3SettingsError> {
-        let path = &self.credentials_file;
-        let text = std::fs::read_to_string(path)
-            .map_err(|source| S3SettingsError::Unreadable { path: path.clone(), source })?;
-        let value = |key: &'static str| {
-            let mut lines = text
-                .lines()
-                .filter_map(|line| line.split_once('='))
-                .filter(|(name, _)| name.trim() == key);
-            match (lines.next(), lines.next()) {
-                (Some((_, value)), None) => Ok(value.trim().trim_matches('"').to_owned()),
-                _ => Err(S3SettingsError::Credentials { path: path.clone(), key }),
-            }
-        };
-
-        Ok(Credentials::new(
-            value("aws_access_key_id")?,
-            value("aws_secret_access_key")?,
-            None,
-            None,
-            "file",
-        ))
-    }
-
-    pub(super) fn client(&self) -> Result<Client, S3SettingsError> {
-        self.check()?;
+    pub(super) fn client(&self, credentials: Credentials) -> Client {
         let mut config = Config::builder()
             .behavior_version(BehaviorVersion::latest())
-            .region(Region::new(self.region.clone().unwrap_or_else(|| "us-east-1".to_owned())))
-            .credentials_provider(self.credentials()?)
+            .region(Region::new(self.region.unwrap_or("us-east-1").to_owned()))
+            .credentials_provider(credentials)
             // S3 servers other than Amazon's refuse the default checksums (aws-sdk-rust#1240). The
             // signature already covers each body's SHA-256.
             .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
@@ -139,9 +146,25 @@ impl S3Settings {
                     .build(),
             );
 
-        if let Some(endpoint) = &self.endpoint {
+        if let Some(endpoint) = self.endpoint {
             config = config.endpoint_url(endpoint.trim_end_matches('/')).force_path_style(true);
         }
-        Ok(Client::from_conf(config.build()))
+        Client::from_conf(config.build())
     }
+}
+
+/// Parses the text of a credentials file. The error is the key that does not occur exactly once.
+pub(super) fn credentials_in(text: &str) -> Result<Credentials, &'static str> {
+    let value = |key: &'static str| {
+        let mut lines = text
+            .lines()
+            .filter_map(|line| line.split_once('='))
+            .filter(|(name, _)| name.trim() == key);
+        match (lines.next(), lines.next()) {
+            (Some((_, value)), None) => Ok(value.trim().trim_matches('"').to_owned()),
+            _ => Err(key),
+        }
+    };
+    let id = value("aws_access_key_id")?;
+    Ok(Credentials::new(id, value("aws_secret_access_key")?, None, None, "file"))
 }

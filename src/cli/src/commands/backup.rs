@@ -1,17 +1,17 @@
 //! `swell backup` and `swell cluster seal-key`: preparations for the loss of all servers.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::recover::{self, RecoverArgs, locally};
+use super::{
+    destination::{self, DestinationCommand, ExtractArgs},
+    recover::{self, RecoverArgs, locally},
+};
 use crate::{
     check::Check,
     context::Context,
-    failure::{Exit, Failure, Result, file_error},
+    failure::{Exit, Failure, Result},
     human,
     new_file::NewFile,
     output::info,
@@ -22,10 +22,7 @@ use swell_api::{
     event::{EventQuery, EventView},
 };
 use swell_client::{Answer, Client, api};
-use swell_records::{
-    backup::{BackupManifest, recipients_in},
-    event::EventKind,
-};
+use swell_records::{backup::BackupManifest, event::EventKind};
 
 /// Number of cluster events after the start of a backup that are searched for the event of its
 /// completion.
@@ -42,6 +39,11 @@ pub enum BackupCommand {
         /// New file for the recovery key; the public key goes to FILE.pub
         file: PathBuf,
     },
+    /// Manages the place off the machines that receives backups and the snapshots of data
+    #[command(subcommand)]
+    Destination(DestinationCommand),
+    /// Writes the newest data in a destination as plain files, without a cluster
+    Extract(Box<ExtractArgs>),
     /// Saves the running cluster into one encrypted file
     Create {
         /// New file for the backup
@@ -84,6 +86,8 @@ pub enum SealKeyCommand {
 pub async fn run(context: &Context, command: BackupCommand) -> Result<Exit> {
     match command {
         BackupCommand::Keygen { file } => keygen(context, file).await,
+        BackupCommand::Destination(command) => destination::run(context, command).await,
+        BackupCommand::Extract(args) => destination::extract(context, *args).await,
         BackupCommand::Create { file, to } => {
             context.interrupt.cancelable(Box::pin(create(context, &file, &to))).await
         }
@@ -131,16 +135,7 @@ async fn keygen(context: &Context, file: PathBuf) -> Result<Exit> {
 }
 
 async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> {
-    let mut recipients = Vec::new();
-    for path in to {
-        let text = fs::read_to_string(path).map_err(|error| file_error("read", path, &error))?;
-        let wrong = Failure::usage(format!("`{}` is not a file of public keys", path.display()));
-        recipients.extend(
-            recipients_in(&text)
-                .ok_or(wrong.hint("name the .pub file that `swell backup keygen` wrote"))?,
-        );
-    }
-
+    let recipients = destination::recipients(to)?;
     let client = context.client()?;
     let mut out = NewFile::create(file)?;
     let response = client.download(api::create_backup(&NewBackup { recipients })).await?;
@@ -271,7 +266,8 @@ pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
             Err(failure) => return vec![Check::from_failure("backup", &failure.into())],
         };
     let now = context.now_ms();
-    let hint = "run `swell backup create`, or add `[backup]` to a server's file";
+    let hint =
+        "run `swell backup create`, or let a destination get them: `swell backup destination set`";
     let newest = |at| format!("the newest was created {}", human::ago(at, now));
 
     let backup = match status.created_at {
@@ -296,5 +292,7 @@ pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
         ),
         Some(at) => Check::passed("seal key", format!("saved {}", human::ago(at, now))),
     };
-    vec![backup, seal_key]
+    let mut checks = vec![backup, seal_key];
+    checks.extend(destination::check(status.destination.as_ref()));
+    checks
 }

@@ -53,6 +53,7 @@ mod automatic_deploys;
 pub mod backup;
 pub mod cluster;
 pub mod cluster_identity;
+mod destination;
 pub mod env;
 pub mod flag;
 pub mod fleet;
@@ -89,6 +90,9 @@ pub mod git_remote;
 pub mod join;
 pub mod login;
 pub mod setup;
+mod setup_deployments;
+mod setup_destination;
+mod setup_restore;
 pub mod version;
 pub mod whoami;
 

@@ -1,15 +1,23 @@
-//! `swell setup`: turns this machine into a cluster of its own, and logs its user in.
+//! `swell setup`: turns this machine into a cluster of its own, or brings a lost one back on it,
+//! and logs its user in.
 
 use std::{
     io::Write as _,
     os::unix::process::CommandExt as _,
+    path::PathBuf,
     process::{Command, Stdio},
 };
 
 use nix::unistd::User;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::cert::AuthorityArgs;
+use super::{
+    cert::AuthorityArgs,
+    destination::{BucketArgs, ChoiceArgs, recipients},
+    setup_deployments::{self, Outcome},
+    setup_destination::{self, Wanted},
+    setup_restore::restore_cluster,
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -23,6 +31,7 @@ use crate::{
         restored,
         steps::Installer,
     },
+    recovery::RestoreSource,
     trust,
 };
 use swell_api::access::{certificate::AuthorityRequest, token::NewToken};
@@ -42,15 +51,64 @@ pub struct SetupArgs {
     /// Allow no registry and no package host, so that builds download nothing until you allow it
     #[arg(long)]
     no_downloads: bool,
+    #[command(flatten)]
+    backups: BackupArgs,
+}
+
+/// The flags that name the destination of a new cluster, or that of a lost one.
+#[derive(Debug, Clone, clap::Args)]
+#[command(group = clap::ArgGroup::new("location"))]
+#[command(group = clap::ArgGroup::new("of_location")
+    .args(["key", "endpoint", "region", "credentials"]).multiple(true).requires("location"))]
+#[command(group = clap::ArgGroup::new("of_restore")
+    .args(["generation", "skip_damaged"]).multiple(true).requires("restore"))]
+struct BackupArgs {
+    /// Copy backups and snapshots of data to this mounted directory, or to s3://BUCKET/PREFIX
+    #[arg(long, value_name = "LOCATION", group = "location")]
+    destination: Option<String>,
+    /// File of public keys for --destination; can be repeated [default: create a recovery key]
+    #[arg(long, value_name = "FILE", requires = "destination", conflicts_with = "key")]
+    to: Vec<PathBuf>,
+    /// Bring back a lost cluster, with its applications and their data, from this destination
+    #[arg(long, value_name = "LOCATION", group = "location", requires = "key")]
+    #[arg(conflicts_with_all = ["AuthorityArgs", "no_acme", "no_downloads"])]
+    restore: Option<String>,
+    /// File with the recovery key for --restore, or new file for it with --destination [default:
+    /// /root/swell-recovery.key]
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    #[command(flatten)]
+    bucket: BucketArgs,
+    #[command(flatten)]
+    choice: ChoiceArgs,
+}
+
+impl BackupArgs {
+    /// Reads the files that the flags name. Returns what to restore, and the destination to set.
+    fn read(self) -> Result<(Option<RestoreSource>, Wanted)> {
+        let Self { destination, to, restore, key, bucket, choice } = self;
+        let address = |location: Option<String>| location.map(|it| bucket.clone().address(it));
+        let restored = address(restore).transpose()?.zip(key.clone());
+        let source = restored.map(|(address, key)| choice.source(address, key));
+        let address = address(destination).transpose()?;
+        Ok((source, Wanted { address, recipients: recipients(&to)?, key }))
+    }
 }
 
 /// Runs `swell setup`.
 pub async fn run(context: &Context, args: SetupArgs) -> Result<Exit> {
-    let options = options(args)?;
+    let (source, wanted) = args.backups.clone().read()?;
+    let mut options = options(args)?;
     let installer = Installer::begin(context, None)?;
+    let record = match source {
+        Some(source) => Some(restore_cluster(context, source, &mut options.naming).await?),
+        None => None,
+    };
+
     let machine = Machine::observe()?;
-    let brought_back = if machine.is_restored {
-        Some(restored::bring_back(context, &installer, &machine, &options).await?)
+    let roles = if machine.is_restored {
+        let was_server = record.as_ref().is_some_and(|record| record.name == record.lost_server);
+        Some(restored::bring_back(context, &installer, &machine, &options, was_server).await?)
     } else {
         let plan = setup::plan(&machine, &options)?;
         checks::before(context, &machine, &plan)?;
@@ -63,6 +121,11 @@ pub async fn run(context: &Context, args: SetupArgs) -> Result<Exit> {
     if let Some(user) = &user {
         log_in(context, &client, user).await?;
     }
+    let outcomes = match record {
+        Some(record) => setup_deployments::bring_back(context, &client, record).await?,
+        None => Vec::new(),
+    };
+    let arranged = setup_destination::arrange(context, &client, wanted).await?;
 
     let server = settings_of(Role::Server)?;
     let name: String = server.parsed("name").unwrap_or(machine.host_name);
@@ -71,16 +134,25 @@ pub async fn run(context: &Context, args: SetupArgs) -> Result<Exit> {
         None => client.addr().to_owned(),
     };
     let hash = client.send(api::get_authority()).await?.view.hash;
-    let environment = brought_back.is_none().then_some(ENVIRONMENT);
     let result = json!({
-        "name": name, "addr": addr, "ca_hash": hash, "environment": environment,
-        "user": user.map(|user| user.name),
+        "name": name, "addr": addr, "ca_hash": hash,
+        "environment": roles.is_none().then_some(ENVIRONMENT), "user": user.map(|user| user.name),
+        "destination": arranged.location,
+        "recovery_key": arranged.key.as_ref().map(|key| key.to_string_lossy()),
+        "deployments": Vec::from_iter(outcomes.iter().map(outcome_json)),
     });
-    context.output.result(&result, || match &brought_back {
-        Some(roles) => after_restore(&addr, roles),
-        None => next_steps(&name, &addr, &hash),
+    context.output.result(&result, || {
+        let steps = match &roles {
+            Some(roles) => after_restore(&addr, roles, &outcomes),
+            None => next_steps(&name, &addr, &hash),
+        };
+        format!("{steps}\n{}", arranged.advice())
     })?;
-    Ok(Exit::Done)
+    Ok(if outcomes.iter().all(|it| it.failure.is_none()) { Exit::Done } else { Exit::Failed })
+}
+
+fn outcome_json(Outcome { name, failure }: &Outcome) -> Value {
+    json!({ "name": name, "failure": failure.as_ref().map(Failure::to_json) })
 }
 
 fn options(args: SetupArgs) -> Result<Options> {
@@ -142,7 +214,14 @@ fn as_user(user: &User, client: &Client, command: &str) -> Command {
     program
 }
 
-fn after_restore(addr: &str, roles: &[Role]) -> String {
+fn outcome_line(Outcome { name, failure }: &Outcome) -> String {
+    let Some(failure) = failure else { return format!("\n{name} is back.") };
+    let hint = failure.hint_text().unwrap_or("correct that, and run this command again");
+    format!("\n{name} is not back: {}\n  hint: {hint}", failure.detail())
+}
+
+fn after_restore(addr: &str, roles: &[Role], outcomes: &[Outcome]) -> String {
+    let deployments: String = outcomes.iter().map(outcome_line).collect();
     let others = if roles.is_empty() {
         "The backup has no agent, runner or gateway of this machine's name. If the lost machine\n\
          had them, run this command again with its name as --name."
@@ -154,9 +233,9 @@ fn after_restore(addr: &str, roles: &[Role]) -> String {
     format!(
         "
 The restored server runs at {addr}.
-{others}
+{others}{deployments}
 
-See what must be deployed again:
+See whether anything must be deployed again:
   swell status
 
 Revoke again what was revoked after the backup. Then let people back in:
@@ -180,10 +259,6 @@ Work from a laptop. Create a token here, and log in there:
 
 Add a machine as an agent, server, runner or gateway. This prints the line to run there:
   swell cluster token --role agent
-
-Only this disk has the key to the cluster's secrets. Keep a backup and its key elsewhere:
-  swell backup keygen recovery.key
-  swell backup create first.backup --to recovery.key.pub
 "
     )
 }

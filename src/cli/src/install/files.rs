@@ -26,6 +26,11 @@ pub fn settings_path(role: Role) -> PathBuf {
     Path::new(role_file::FOLDER).join(format!("{role}.toml"))
 }
 
+/// The mode of a role's new configuration file. The gateway is not root.
+pub fn settings_mode(role: Role) -> u32 {
+    if role == Role::Gateway { 0o644 } else { 0o600 }
+}
+
 /// A role's configuration file as it is shipped, with every setting commented out.
 pub fn shipped_settings(role: Role) -> &'static str {
     match role {
@@ -58,18 +63,18 @@ pub fn create_folder(path: &Path, mode: u32) -> Result<()> {
 
 /// Replaces a file atomically and durably. An existing file keeps its mode and owner, and a link
 /// stays a link. A new file gets `mode`.
-pub fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
+pub fn write(path: &Path, content: impl AsRef<[u8]>, mode: u32) -> Result<()> {
     let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    replace(&real, text, mode).map_err(|error| file_error("write", path, &error))
+    replace(&real, content.as_ref(), mode).map_err(|error| file_error("write", path, &error))
 }
 
-fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("/"));
     fs::create_dir_all(folder)?;
     let unfinished = path.with_added_extension("unfinished");
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(content)?;
 
     match fs::metadata(path) {
         Ok(former) => {

@@ -8,14 +8,16 @@
 //! - `checks`: whether the machine can run the roles
 //! - `steps`, `cluster`: perform the steps on the machine, and those in the cluster
 //! - `restored`: starts a restored server, and brings back the roles of the machine that was lost
+//! - `saved_files`: fits the files of that machine to this one
 //! - `systemd`, `files`: units, and the files that they read
 
 pub mod checks;
 pub mod cluster;
-mod files;
+pub mod files;
 pub mod machine;
 pub mod plan;
 pub mod restored;
+pub mod saved_files;
 pub mod settings;
 pub mod steps;
 mod systemd;

@@ -26,12 +26,14 @@ use swell_values::principal::Role;
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(60);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// Brings the machine back, and returns its roles beside the server.
+/// Brings the machine back, and returns its roles beside the server. If the machine that it
+/// replaces `was_server`, that is known to be lost.
 pub async fn bring_back(
     context: &Context,
     installer: &Installer<'_>,
     machine: &Machine,
     options: &Options,
+    was_server: bool,
 ) -> Result<Vec<Role>> {
     let server = restored::server(machine, options)?;
     checks::before(context, machine, &server)?;
@@ -50,22 +52,24 @@ pub async fn bring_back(
 
     tokens.retain(|token| plan.steps.contains(&Step::Revoke(token.id.clone())));
     let address = setup::address(&machine, naming)?.to_string();
-    check_lost(context, &client, &tokens, &address).await?;
+    check_lost(context, &client, &tokens, &address, was_server).await?;
     installer.run(&plan).await?;
     Ok(plan.files.iter().map(|file| file.role).collect())
 }
 
-/// Fails if a holder of `tokens` is connected. Unless its address was `address`, which is now this
-/// machine's, it gets the time to connect.
+/// Fails if a holder of `tokens` is connected. Unless it `was_server`, or its address was
+/// `address`, which is now this machine's, it gets the time to connect.
 async fn check_lost(
     context: &Context,
     client: &Client,
     tokens: &[TokenView],
     address: &str,
+    was_server: bool,
 ) -> Result<()> {
     let Some(first) = tokens.first() else { return Ok(()) };
     let mut deadline = Instant::now();
-    if target(client, &first.name).await?.is_none_or(|target| target.address != address) {
+    let former = target(client, &first.name).await?;
+    if !was_server && former.is_none_or(|target| target.address != address) {
         context.output.progress(format!("waiting a minute, in case {} still runs", first.name));
         deadline += RECONNECTS_WITHIN;
     }

@@ -60,6 +60,11 @@ impl SettingsFile {
         files::settings_path(self.role)
     }
 
+    /// Whether it sets nothing, as the shipped file.
+    pub fn is_blank(&self) -> bool {
+        self.table.is_empty()
+    }
+
     /// The value of `key`, which may be `TABLE.KEY`.
     pub fn get(&self, key: &str) -> Option<&Value> {
         match key.split_once('.') {

@@ -84,8 +84,7 @@ impl<'c> Installer<'c> {
                 format!("installed {}", systemd::service(*role))
             }
             Step::WriteSettings(file) => {
-                let mode = if file.role == Role::Gateway { 0o644 } else { 0o600 };
-                files::write(&file.path(), &file.text, mode)?;
+                files::write(&file.path(), &file.text, files::settings_mode(file.role))?;
                 format!("added settings to {}", file.path().display())
             }
             Step::WriteRecord(record) => return write_record(record).map(|()| None),
@@ -200,7 +199,7 @@ fn waiting_for(role: Role, reason: &str) -> String {
 fn write_record(record: &SetupRecord) -> Result<()> {
     let data = settings_of(Role::Server)?.data();
     files::create_folder(&data, 0o700)?;
-    files::write(&SetupRecord::path(&data), &serde_json::json!(record).to_string(), 0o600)
+    files::write(&SetupRecord::path(&data), serde_json::json!(record).to_string(), 0o600)
 }
 
 fn with_log(failure: Failure, role: Role) -> Failure {

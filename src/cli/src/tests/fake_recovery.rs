@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use crate::{
-    recovery::{BackupFile, NewGeneration, Recovery},
+    recovery::{BackupFile, ExtractedVolume, FoundBackup, NewGeneration, Recovery, RestoreSource},
     roles::MemberArgs,
 };
 use swell_records::backup::{BackupManifest, RecoveryPoint};
+use swell_values::ids::PipelineName;
 
 pub struct FakeRecovery;
 
@@ -32,5 +33,22 @@ impl Recovery for FakeRecovery {
 
     fn begin_generation(&self, _: Option<&BackupFile>, _: MemberArgs) -> Result<NewGeneration> {
         Ok(Default::default())
+    }
+
+    fn inspect(&self, _: &RestoreSource) -> Result<FoundBackup> {
+        Ok(Default::default())
+    }
+
+    fn restore(&self, _: &RestoreSource, _: MemberArgs) -> Result<u64> {
+        Ok(0)
+    }
+
+    fn extract(
+        &self,
+        _: &RestoreSource,
+        _: &Path,
+        _: Option<&PipelineName>,
+    ) -> Result<Vec<ExtractedVolume>> {
+        Ok(Vec::new())
     }
 }

@@ -5,8 +5,8 @@ use serde::de::IgnoredAny;
 use crate::{request::Request, response::Download};
 use swell_api::{
     cluster::{
-        AuthorityView, BackupStatusView, ClusterView, NewBackup, ReadyQuery, ReadyView,
-        SealKeyView, SigningKeyView,
+        AuthorityView, BackupStatusView, ClusterView, DestinationView, NewBackup, ReadyQuery,
+        ReadyView, SealKeyView, SetDestination, SigningKeyView,
         members::{
             MembersView, ServerRemovalQuery, ServerRemovalView, TransferRequest, TransferView,
         },
@@ -33,6 +33,21 @@ pub fn get_backup_status() -> Request<BackupStatusView> {
 /// Streams an encrypted backup.
 pub fn create_backup(body: &NewBackup) -> Request<Download> {
     Request::post("/v1/backup", &[]).json(body)
+}
+
+/// Names the destination of backups, after writing to it and reading back.
+pub fn set_destination(body: &SetDestination) -> Request<DestinationView> {
+    Request::post("/v1/backup/destination", &[]).json(body)
+}
+
+/// Ends the copying to the destination.
+pub fn remove_destination() -> Request<IgnoredAny> {
+    Request::delete("/v1/backup/destination", &[])
+}
+
+/// Lets the cluster delete the other generations from its destination.
+pub fn prune_destination() -> Request<DestinationView> {
+    Request::post("/v1/backup/destination/prune", &[])
 }
 
 /// Accepts sign-ins and earlier tokens again after a restore.

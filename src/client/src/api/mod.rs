@@ -35,8 +35,8 @@ pub use builds::{
 };
 pub use cluster::{
     create_backup, export_seal_key, get_authority, get_backup_status, get_cluster, get_liveness,
-    get_readiness, get_signing_key, list_cluster_servers, remove_cluster_server, resume_access,
-    rotate_authority, transfer_leadership,
+    get_readiness, get_signing_key, list_cluster_servers, prune_destination, remove_cluster_server,
+    remove_destination, resume_access, rotate_authority, set_destination, transfer_leadership,
 };
 pub use data::{
     cancel_transfer, create_move, create_restore, create_snapshot, get_snapshot_content,

@@ -104,6 +104,7 @@ impl Server {
 
         let api = Api {
             backups: None,
+            destination: None,
             node: node.clone(),
             proposer: Arc::new(node.clone()),
             content: Arc::clone(&content),

@@ -20,8 +20,11 @@ mod snapshots;
 mod transfers;
 mod wait;
 
-pub use self::rebind::{FormerMoveArgs, former_move};
 use self::select::VolumeArgs;
+pub use self::{
+    rebind::{FormerMoveArgs, former_move},
+    wait::follow_transfer,
+};
 use crate::{
     context::Context,
     failure::{Exit, Result},

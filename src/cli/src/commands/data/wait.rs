@@ -13,7 +13,7 @@ use crate::{
     human,
 };
 use swell_api::data::{DataTransferView, SnapshotView, VolumeView};
-use swell_client::{Answer, api};
+use swell_client::{Answer, Client, api};
 use swell_values::units::Millis;
 
 /// Maximum length of the reason for a failure, which comes from a target.
@@ -92,6 +92,18 @@ pub async fn transfer(
         "follow it with `swell data show {arguments}`, or end it with `swell data cancel {arguments}`"
     );
     patiently(context, timeout, following).await.unwrap_or_else(|| Err(goes_on(&kind, hint)))
+}
+
+/// Like [`transfer`], for a volume that no argument of the command names.
+pub async fn follow_transfer(
+    context: &Context,
+    client: &Client,
+    volume: &VolumeView,
+    begun: &DataTransferView,
+) -> Result<DataTransferView> {
+    let arguments = format!("{} -e {} --volume {}", volume.pipeline, volume.environment, volume.id);
+    let selected = Selected { client: client.clone(), volume: volume.clone(), arguments };
+    Ok(transfer(context, &selected, begun, None).await?.view)
 }
 
 /// Waits until the volume's service and its application serve again, and returns how long that

@@ -40,8 +40,7 @@ pub(crate) fn begin_generation<T: Tables>(context: &mut Context<'_, T>) -> Resul
     destination.generation = context.cluster.generation;
     destination.pruned.clear();
     destination.progress = CopyProgress::default();
-    context.tables.put(&destination)?;
-    forget_copies(context.tables)
+    context.tables.put(&destination)
 }
 
 fn set<T: Tables>(
