@@ -32,7 +32,7 @@ pub(super) fn prefetch(site: &Site, root: Digest, bytes: u64) -> Result<(), Data
         site.check_wanted()?;
         if cache.read(digest).is_none() {
             let object = site.objects.get(digest)?;
-            site.key.open(digest, &object)?;
+            site.key.check(digest, &object)?;
             check_room(&cache.folder, object.len() as u64)?;
             fs::write(cache.folder.join(digest.hex()), object)?;
             crash::point("agent::data_prefetching");
