@@ -221,6 +221,12 @@ impl Agent {
         tokio::try_join!(self.run(done.clone()), drained)?.1
     }
 
+    /// The shared state, for tests that run only a part of the agent.
+    #[cfg(test)]
+    pub(crate) fn context(&self) -> Arc<Context> {
+        Arc::clone(&self.context)
+    }
+
     fn following(&self) -> Option<Following> {
         self.desired.clone().map(|desired| Following { hash: desired.hash(), desired })
     }

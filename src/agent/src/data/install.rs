@@ -101,7 +101,8 @@ pub(super) fn replaceable(site: &Site) -> Result<Directories, DataError> {
 
 /// Refuses the directory of another user, unless it is an unused one of root, such as a new disk.
 fn check_not_foreign(directory: &Directory, owner: Option<Owner>) -> Result<(), DataError> {
-    let (Some(owner), Ok(found)) = (owner, directory.real.metadata()) else { return Ok(()) };
+    let Some(owner) = owner else { return Ok(()) };
+    let Ok(found) = directory.real.metadata() else { return Ok(()) };
     let is_empty = fs::read_dir(&directory.real)
         .is_ok_and(|mut all| all.all(|one| one.is_ok_and(|one| one.file_name() == "lost+found")));
     if owner.includes(found.uid()) || found.uid() == 0 && is_empty {

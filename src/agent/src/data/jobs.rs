@@ -21,7 +21,7 @@ pub(super) fn carry_out(site: &Site, work: &Work) -> Result<JobReport, DataError
     let done = |()| JobReport::Done;
     let ended = match work {
         Work::Snapshot { is_stopped: false, .. } => snapshot::take(site),
-        Work::Snapshot { is_stopped: true, .. } => snapshot::take_stopped(site),
+        Work::Snapshot { is_stopped: true, cause } => snapshot::take_stopped(site, *cause),
         Work::Mark => postgres::mark(site).map(|position| JobReport::Marked { position }),
         Work::Prefetch { root, bytes } => stage::prefetch(site, *root, *bytes).map(done),
         Work::Stage(source) => stage::stage(site, source).map(done),

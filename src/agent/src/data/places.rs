@@ -11,7 +11,7 @@
 //! | `.swell-work/VOLUME/chunks` | what was downloaded for a move |
 //! | `.swell-work/VOLUME/staged` | the new directories of a restore or a move |
 //! | `.swell-work/VOLUME/old` | the directories that those have replaced, if a snapshot has them |
-//! | `.swell-replaced/NAME~TIME` | replaced directories that no snapshot has, until a person removes them |
+//! | `.swell-replaced/NAME~TIME` | those that no snapshot has, until a person removes them |
 
 use std::{
     collections::BTreeSet,

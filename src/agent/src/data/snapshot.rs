@@ -19,7 +19,7 @@ use super::{
     site::Site,
     users::{users_of, wait_until_unused},
 };
-use swell_records::data::{FailureKind, JobReport, Method};
+use swell_records::data::{Cause, FailureKind, JobReport, Method};
 use swell_snapshots::{
     stream::{Stream, Writer},
     tree::{Options, Packer},
@@ -82,8 +82,14 @@ pub(super) fn take(site: &Site) -> Result<JobReport, DataError> {
 }
 
 /// Takes a snapshot of data that nothing may use. That needs no copy.
-pub(super) fn take_stopped(site: &Site) -> Result<JobReport, DataError> {
+pub(super) fn take_stopped(site: &Site, cause: Cause) -> Result<JobReport, DataError> {
     let directories = match present(site) {
+        // A restore is the way out of a partial or stale copy, so that must not hold it up. Files
+        // that no snapshot has are set aside by the install.
+        Err(error) if cause == Cause::Restore => {
+            tracing::warn!(%error, "the data that a restore replaces is not fit for a snapshot");
+            return Ok(JobReport::NoData);
+        }
         Err(_) if holds_no_files(&site.named_directories()) => return Ok(JobReport::NoData),
         directories => directories?,
     };

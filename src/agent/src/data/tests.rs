@@ -3,6 +3,7 @@
 mod copies;
 mod installs;
 mod pauses;
+mod workers;
 
 use std::{
     fs::{self, File},

@@ -32,8 +32,8 @@ const LINKS_MAX: u32 = 40;
 const TRIES_MAX: u32 = 8;
 
 /// The way out for files of another user.
-pub(super) const FOREIGN_HINT: &str = "if it is this service's data, pack it as a tar file and run \
-                                       `swell data import` with that, which sets the owners";
+pub(super) const FOREIGN_HINT: &str = "if it is this service's data, pack it as a tar file and \
+    move it away; `swell data import` brings it back with the right owners";
 
 /// The user and group that own a directory.
 #[derive(Debug, Clone, Copy)]
