@@ -27,7 +27,7 @@ jobs:
         # A change runs the quick tier, and the night every part of xtask/src/parts.rs.
         part: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["quick"]'
-          || '["quick", "faults", "cluster", "builds", "rollouts", "services", "upgrade", "vm", "simulation", "rest"]') }}
+          || '["quick", "faults", "cluster", "builds", "rollouts", "services", "data", "upgrade", "vm", "simulation", "rest"]') }}
     # The tests need Debian 12, and root with the rights to mount and to create control groups.
     container:
       image: rust:1-bookworm

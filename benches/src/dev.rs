@@ -123,7 +123,9 @@ impl Dev {
         .await?;
 
         let rollouts = self
-            .wait_for("/v1/rollouts?limit=1", |rollouts| rollouts["items"][0]["ended"] == true)
+            .wait_for("/v1/rollouts?pipeline=shop&limit=1", |rollouts| {
+                rollouts["items"][0]["ended"] == true
+            })
             .await?;
         ensure!(
             rollouts["items"][0]["state"] == end,
@@ -132,7 +134,8 @@ impl Dev {
         Ok(())
     }
 
-    async fn wait_for(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Result<Value> {
+    /// Waits until the answer to `path` satisfies `condition`, and returns it.
+    pub async fn wait_for(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Result<Value> {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             let answer = self.api.get(path).await?;

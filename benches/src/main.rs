@@ -13,6 +13,7 @@ mod cache;
 mod canary;
 mod cluster;
 mod container;
+mod data;
 mod dev;
 mod distribution;
 mod dockerfile;
@@ -51,7 +52,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// The name and the description of each benchmark.
-const BENCHES: [(&str, &str); 20] = [
+const BENCHES: [(&str, &str); 21] = [
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
     (
@@ -64,6 +65,7 @@ const BENCHES: [(&str, &str); 20] = [
     ),
     ("flags", "the time until 10,000 agents have a changed feature flag"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
+    ("data", "two backups of 1 GB and a restore, beside restic; the agent's memory; a move"),
     (
         "distribution",
         "50 MB, and then a changed line, to 40 agents on shaped links, beside the bound, aria2 and the origin alone; 50,000 in the simulator",
@@ -164,7 +166,7 @@ fn run() -> Result<()> {
         quick,
     };
 
-    if name == "instance" {
+    if name == "instance" || name == "data" {
         // Before the runtime, whose threads inherit the namespace.
         instance::enter_own_network()?;
     }
@@ -209,6 +211,7 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "canary" => canary::run(setup, Report::new("canary")).await,
         "flags" => flags::run(setup, Report::new("flags")).await,
         "container" => container::run(setup, Report::new("container")).await,
+        "data" => data::run(setup, Report::new("data")).await,
         "distribution" => distribution::run(setup, Report::new("distribution")).await,
         "dockerfile" => dockerfile::run(setup, Report::new("dockerfile")).await,
         "failover" => failover::run(setup, Report::new("failover")).await,

@@ -1,7 +1,7 @@
 //! `swell setup` and `swell join`, on machines with a real systemd.
 
 mod full;
-mod host;
+pub mod host;
 
 use std::net::TcpListener;
 

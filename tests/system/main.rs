@@ -24,6 +24,7 @@ mod content;
 mod crash_points;
 mod crowded_target;
 mod dashboard;
+mod data;
 mod distribution;
 mod dockerfiles;
 mod downtime;

@@ -562,6 +562,12 @@ impl Servers {
         fs::rename(folder.join("new"), folder.join(name)).unwrap();
     }
 
+    /// Disarms the crash point `name`. Returns whether it was still armed, so that `process` has not
+    /// reached it.
+    pub fn disarm(&self, process: impl Named, name: &str) -> bool {
+        fs::remove_file(self.faults(process).join(name)).is_ok()
+    }
+
     /// Sets the wall clock of `process` to `offset_ms` ahead of this machine's.
     pub fn set_clock(&self, process: impl Named, offset_ms: i64) {
         self.inject(process, "clock::offset_ms", offset_ms);

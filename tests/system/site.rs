@@ -28,9 +28,14 @@ impl std::ops::Deref for Site {
 impl Site {
     /// Moves this thread to the router, which reaches no registry, and starts the cluster there.
     pub fn start(targets: u8) -> Self {
+        Self::start_with(Setup::default(), targets)
+    }
+
+    /// Like `start`, with the configuration and the variables of `setup`.
+    pub fn start_with(setup: Setup, targets: u8) -> Self {
         require_root();
         network::enter();
-        let servers = Servers::start(Setup { servers: 1, host: Some(ROUTER), ..Setup::default() });
+        let servers = Servers::start(Setup { servers: 1, host: Some(ROUTER), ..setup });
         let client = servers.at(1);
         servers.add_gateway_at("gateway", ([0, 0, 0, 0], client.gateway.port()).into(), None);
         client.ok(&["env", "create", "production"]);

@@ -14,6 +14,7 @@ mod judge;
 mod mutants;
 mod parts;
 mod product;
+mod seaweed;
 mod setup;
 mod simulate;
 mod skips;
@@ -43,7 +44,7 @@ Test:
   setup [--full]              Install the tools that building and testing need
   test                        Run what CI runs: setup, lints and the quick tests
   test --full [PART]          Run every test, or one part: quick, faults, cluster, builds, rollouts,
-                              services, upgrade, vm, simulation or rest
+                              services, data, upgrade, vm, simulation or rest
   advisories                  Check the dependencies for known vulnerabilities (needs the internet)
   vm [--binary FILE] [--short]
                               Test the Debian package in a virtual machine; --short skips reboot and upgrade

@@ -64,6 +64,7 @@ pub const PARTS: &[Part] = &[
             "accessories calls placement private_networks services slow_clients web_apps",
         ),
     },
+    Part { name: "data", work: Work::System("data") },
     Part { name: "upgrade", work: Work::Upgrade },
     Part { name: "vm", work: Work::VirtualMachine },
     Part { name: "simulation", work: Work::Simulation },

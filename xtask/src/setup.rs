@@ -169,6 +169,16 @@ const FULL_TEST_NEEDS: &[Need] = &[
         why: "plays slow clients of the gateway",
         sign: Sign::Program("slowhttptest"),
     },
+    Need {
+        package: "mariadb-server",
+        why: "a database whose snapshots are tested",
+        sign: Sign::File(&["/usr/sbin"], "mariadbd"),
+    },
+    Need {
+        package: "xfsprogs",
+        why: "makes a disk with reflinks",
+        sign: Sign::Program("mkfs.xfs"),
+    },
     Need { package: "jq", why: "reads what buildah built", sign: Sign::Program("jq") },
     Need {
         package: "libcap2-bin",

@@ -3,7 +3,7 @@
 
 use std::{env, fs};
 
-use crate::setup;
+use crate::{seaweed, setup};
 
 /// The tests that need root, as a filter of nextest.
 const NEED_ROOT: &str = "binary(agent) | binary(attempts) | binary(sandbox) | binary(system) \
@@ -15,6 +15,9 @@ const NEED_ROOT: &str = "binary(agent) | binary(attempts) | binary(sandbox) | bi
 const NEED_PORT_RULES: &str =
     "test(service_cannot_read_signal_trace) | test(service_that_is_granted_more)";
 
+/// The tests that need a real S3 server.
+const NEED_SEAWEED: &str = "test(from_seaweedfs)";
+
 /// Tests that are left out.
 pub struct Skipped {
     /// A filter of nextest that matches the tests.
@@ -24,17 +27,22 @@ pub struct Skipped {
 }
 
 /// The tests to leave out here. In CI there are none, so that a missing prerequisite is a failure.
-pub fn of_this_machine() -> Option<Skipped> {
-    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+pub fn of_this_machine() -> Vec<Skipped> {
     if env::var_os("CI").is_some() {
-        None
-    } else if !setup::is_root() {
-        Some(Skipped { filter: NEED_ROOT, need: "root" })
-    } else if !has_port_rules(&kernel) {
-        Some(Skipped { filter: NEED_PORT_RULES, need: "Linux 6.7" })
-    } else {
-        None
+        return Vec::new();
     }
+    if !setup::is_root() {
+        return vec![Skipped { filter: NEED_ROOT, need: "root" }];
+    }
+
+    let mut skipped = Vec::new();
+    if !has_port_rules(&fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default()) {
+        skipped.push(Skipped { filter: NEED_PORT_RULES, need: "Linux 6.7" });
+    }
+    if seaweed::program().is_none() {
+        skipped.push(Skipped { filter: NEED_SEAWEED, need: "SeaweedFS" });
+    }
+    skipped
 }
 
 fn has_port_rules(kernel: &str) -> bool {

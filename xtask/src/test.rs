@@ -8,7 +8,7 @@ use crate::{
     Usage, buildah,
     parts::{PARTS, Part, Work},
     product::{self, RocksDbBuilds, SELECTION},
-    setup, simulate,
+    seaweed, setup, simulate,
     skips::{self, Skipped},
     steps::{self, Steps},
     times, tools, ui, upgrade, vm,
@@ -34,6 +34,7 @@ pub fn set_up(tier: Tier) -> Result<()> {
     setup::run(if tier == Tier::Full { setup::Purpose::FullTest } else { setup::Purpose::Test })?;
     if tier == Tier::Full {
         buildah::install()?;
+        seaweed::install()?;
     }
     ui::install()?;
     tools::install(tools::OF_TESTS)
@@ -129,10 +130,12 @@ fn build_tests(part: &Part, rocksdb: &RocksDbBuilds) -> Result<()> {
 
 /// A command that runs the tests of `part` that this machine can run.
 fn nextest(part: &Part) -> Result<Command> {
-    let left_out = skips::of_this_machine().map_or("none()", |skipped| skipped.filter);
+    let skipped = skips::of_this_machine();
+    let left_out: String = skipped.iter().map(|tests| format!(" - ({})", tests.filter)).collect();
     let line = format!("{NEXTEST_RUN} {SELECTION} {} --no-fail-fast", part.targets());
     let mut command = steps::cargo_without_ccache(&line)?;
-    command.args(["-E", &format!("({}) - ({left_out})", part.filter())]);
+    command.args(["-E", &format!("({}){left_out}", part.filter())]);
+    command.envs(seaweed::program().map(|program| (seaweed::VARIABLE, program)));
     Ok(command)
 }
 
@@ -157,7 +160,7 @@ fn print_what_was_left_out(parts: &[Part]) {
     if recorded_data().is_none() && parts.iter().any(|part| part.work == Work::Quick) {
         println!("The tests with recorded data were skipped, because {TESTDATA} is not set.");
     }
-    if let Some(Skipped { need, .. }) = skips::of_this_machine() {
+    for Skipped { need, .. } in skips::of_this_machine() {
         println!("The tests that need {need} were skipped.");
     }
     if parts.len() < PARTS.len() {

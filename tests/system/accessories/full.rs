@@ -32,11 +32,10 @@ fn guide() -> String {
     fs::read_to_string(root().join("docs/guides/accessories.md")).unwrap()
 }
 
-/// The guide's file, without bakes and with a dump every minute.
+/// The guide's file, without bakes.
 fn pipeline_file() -> String {
     let guide = guide();
     let (file, _) = guide[guide.find("[package]").unwrap()..].split_once("```").unwrap();
-    let file = file.replace("0 3 * * *", "* * * * *");
     format!("{BUILD}{file}bake = '0s'\nwaves = [1, '100%']\n")
 }
 
@@ -93,29 +92,28 @@ fn push(client: &Client, repo: &Repo, earlier: usize) {
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
 }
 
-fn restore_the_scheduled_dump(client: &Client, orders: u32) {
-    let runs = || client.get("/v1/pipelines/shop+db/tasks")["items"].as_array().unwrap().clone();
-    let earlier = runs()[0]["id"].clone();
-    client.wait_until("the schedule has made another dump", |_| {
-        let newest = runs().remove(0);
-        newest["id"] != earlier && newest["state"] == "succeeded"
-    });
+/// Runs the guide's block of shell commands that contains `word`.
+#[track_caller]
+fn run_block_with(client: &Client, word: &str) {
+    let guide = guide();
+    let mut blocks = guide.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let block = blocks.find(|block| block.contains(word)).unwrap();
 
-    // The next minute's dump must not replace this one.
-    client.ok(&[
-        "run",
-        "shop+db",
-        "--",
-        "sh",
-        "-c",
-        "cd /dumps; cp $(ls -t [A-Z]* | head -1) kept",
-    ]);
+    let as_admin = client.command();
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &format!("swell() {{ \"$0\" \"$@\"; }}\n{block}")]).arg(&client.program);
+    shell.env_clear().envs(as_admin.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let output = shell.current_dir(client.folder.path()).output().unwrap();
+    assert!(output.status.success(), "{block}{}", text(&output.stderr));
+}
+
+fn save_and_load_a_dump(client: &Client, orders: u32) {
+    run_block_with(client, "pg_dump");
     query(client, "delete from orders");
     wait_for_orders(client, 0);
 
-    swell(client, &command_with("pg_restore").replace("Mon", "kept"));
+    run_block_with(client, "ON_ERROR_STOP");
     wait_for_orders(client, orders);
-    swell(client, &command_with("--task"));
 }
 
 #[test]
@@ -157,7 +155,7 @@ fn django_comes_up_from_one_push_and_no_deploy_restarts_its_databases() {
     let after = lives(&site);
     assert!(after[0] != before[0] && after[1] == before[1], "{before:?} {after:?}");
     order(&site, 5);
-    restore_the_scheduled_dump(&site, 5);
+    save_and_load_a_dump(&site, 5);
 
     swell(&site, "undeploy shop --env production --yes");
     assert_eq!(first_accessory(&site)["state"], "unused");

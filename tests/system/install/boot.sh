@@ -1,14 +1,15 @@
 #!/bin/bash
-# Usage: boot.sh NAME ROOT PROGRAM GROUP
+# Usage: boot.sh NAME ROOT PROGRAM GROUP SHARE
 #
 # Boots systemd in a container with the host name NAME, and PROGRAM as /usr/bin/swell. The container
 # sees this machine's /usr, so it needs no image. Its own files are in the directory ROOT, and
-# outlast a boot. GROUP is the name of its control group.
+# outlast a boot. GROUP is the name of its control group. SHARE, unless it is empty, is a directory
+# that the container sees as /mnt/share.
 #
 # Run this as the first process of new PID and mount namespaces, in a network namespace of the test.
 set -euo pipefail
 umask 022
-name=$1 root=$2 program=$3 group=$4
+name=$1 root=$2 program=$3 group=$4 share=$5
 
 make_root() {
     mkdir -p "$root"/{usr,var,mnt,root,home/ada,etc/systemd/system/sysinit.target.wants} "$root.usr/bin"
@@ -59,4 +60,5 @@ done
 
 exec systemd-nspawn --quiet --directory="$root" --machine="$name" --register=no --keep-unit \
     --capability=all --network-namespace-path=/proc/1/ns/net --console=pipe \
-    --resolv-conf=off --timezone=off --link-journal=no bash /etc/boot.sh
+    --resolv-conf=off --timezone=off --link-journal=no ${share:+"--bind=$share:/mnt/share"} \
+    bash /etc/boot.sh

@@ -33,6 +33,11 @@ pub struct Host {
 impl Host {
     /// Boots a new machine. Must be called on the thread that called `network::enter`.
     pub fn boot(name: &str, number: u8) -> Self {
+        Self::boot_with_share(name, number, Path::new(""))
+    }
+
+    /// Like `boot`, with the directory `share` at `/mnt/share`, as if it came from a file server.
+    pub fn boot_with_share(name: &str, number: u8, share: &Path) -> Self {
         teardown::catch_termination();
         let network = Machine::new(number);
         let folder = tempfile::tempdir().unwrap();
@@ -42,7 +47,7 @@ impl Host {
         let mut command = Command::new("setpriv");
         command.args("--pdeathsig KILL unshare --pid --fork --kill-child --mount-proc".split(' '));
         command.args(["bash", "-c", include_str!("boot.sh"), "boot.sh", name]);
-        command.arg(folder.path().join("root")).args([SWELL, &group]);
+        command.arg(folder.path().join("root")).args([SWELL, &group]).arg(share);
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         network.host(&mut command);
         let container = command.spawn().unwrap();

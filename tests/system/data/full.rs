@@ -1,0 +1,10 @@
+//! The tests of data that only the full tier runs.
+
+mod disk;
+mod failures;
+mod kills;
+mod lost_machine;
+mod restores;
+mod seaweed;
+mod secrecy;
+mod snapshots;
