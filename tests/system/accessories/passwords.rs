@@ -18,6 +18,7 @@ const FILE: &str = "
 command = ['/usr/bin/python3', 'login.py']
 ports.http = 8000
 health = { http = '/alive', interval = '200ms', timeout = '5s', min_healthy = '0s' }
+stop.drain = '0s'
 secrets.DATABASE_URL = 'database_url'
 
 [accessory.db]

@@ -35,15 +35,23 @@ use swell_values::{
 /// Sets the password, with the accessory's host and port as arguments. Its input has the new
 /// password, and then the others that it tries if the accessory's own does not open the database.
 ///
-/// No password is ever an argument of a program, since `printf` is part of the shell. `\password`
-/// sends only a hash, so the database cannot log the password either.
+/// No password is ever an argument of a program, and the session turns off whatever would log its
+/// statement. The command `\password` of `psql` is of no use here: in a container without
+/// `/dev/tty`, it creates a file of that name, and reads its second answer from there.
 const SCRIPT: &str = r#"export PGHOST="$1" PGPORT="$2" PGUSER="${POSTGRES_USER:-postgres}"
 export PGDATABASE=postgres PGCONNECT_TIMEOUT=10
 opens() { PGPASSWORD="$1" psql -Xwqc '' </dev/null; }
 IFS= read -r new || exit 2
 old="${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}"
 until opens "$old"; do IFS= read -r old || exit 3; done
-printf '%s\n%s\n' "$new" "$new" | PGPASSWORD="$old" psql -Xwqc '\password' 2>&1 && opens "$new"
+printf '%s\n' "SELECT set_config(name, value, false) FROM pg_settings JOIN (VALUES
+  ('log_statement', 'none'), ('log_min_error_statement', 'panic'), ('pgaudit.log', 'none'),
+  ('log_min_duration_statement', '-1'), ('log_min_duration_sample', '-1'),
+  ('log_transaction_sample_rate', '0'), ('pg_stat_statements.track_utility', 'off')
+) AS quiet (name, value) USING (name);" \
+  '\set new `printf %s "$NEW"`' "ALTER ROLE CURRENT_USER PASSWORD :'new';" |
+  NEW="$new" PGPASSWORD="$old" psql -Xwq -v ON_ERROR_STOP=1 -v VERBOSITY=terse >/dev/null &&
+  opens "$new"
 "#;
 const SCRIPT_TIMEOUT: Millis = Millis::from_secs(120);
 /// How much of the script's output a failure shows.
