@@ -1,5 +1,5 @@
-//! Measures two snapshots of 1 GB of files and a restore beside restic, and the downtime of moving a
-//! PostgreSQL of 1 GB. The application is the bank of the system tests. Needs root.
+//! Measures two snapshots of 1 GB of files and a restore beside restic, and the downtime of moving
+//! a PostgreSQL of 1 GB. The application is the bank of the system tests. Needs root.
 
 use std::{
     fs,

@@ -562,8 +562,8 @@ impl Servers {
         fs::rename(folder.join("new"), folder.join(name)).unwrap();
     }
 
-    /// Disarms the crash point `name`. Returns whether it was still armed, so that `process` has not
-    /// reached it.
+    /// Disarms the crash point `name`. Returns whether it was still armed, so that `process` has
+    /// not reached it.
     pub fn disarm(&self, process: impl Named, name: &str) -> bool {
         fs::remove_file(self.faults(process).join(name)).is_ok()
     }

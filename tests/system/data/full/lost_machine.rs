@@ -74,8 +74,8 @@ impl World {
         format!("SUDO_USER=ada swell setup --restore {} {flags}", self.destination)
     }
 
-    /// Tells the whole story. `meanwhile` runs while the first machine serves its users, and returns
-    /// further flags for the restore.
+    /// Tells the whole story. `meanwhile` runs while the first machine serves its users, and
+    /// returns further flags for the restore.
     fn lose_and_restore(&self, meanwhile: impl FnOnce(&Host) -> String) {
         let one = self.launch();
         let teller = teller_of(&one);
