@@ -18,7 +18,7 @@ function impactOf({ plan, consequences }: TransferStart): Impact {
   const moment = plan && {
     code: "moment",
     destructive: false,
-    detail: `The data will be as it was on ${fullTime(plan.moment)}.`,
+    detail: `The data will be as it was on ${fullTime(plan.moment)}`,
   };
   return { dry_run: true, consequences: moment ? [moment, ...consequences] : consequences, more: 0 };
 }

@@ -37,7 +37,7 @@ const looks: [Tone, IconNode, string][] = [
   ["warn", CircleX, "build-failed test-failed timed-out exhausted failed fail"],
   ["warn", Undo2, "rolling-back rolled-back"],
   ["warn", CirclePause, "paused needs-decision"],
-  ["warn", TriangleAlert, "suspect low-water high-water"],
+  ["warn", TriangleAlert, "suspect low-water high-water no-destination"],
   ["warn", Unplug, "unreachable disconnected lost unavailable"],
   ["warn", Ban, "quarantined not-listed other-host private-address protected-address proxy-failed"],
   ["busy", Snowflake, "frozen"],

@@ -27,6 +27,8 @@ pub fn summary(event: &Event) -> String {
         data(DataKey::Targets),
         if data(DataKey::Targets) == "1" { "" } else { "s" }
     );
+    let volume = format!("{} of {pipeline} in {name}", data(DataKey::Service));
+    let snapshot = |verb: &str| format!("Snapshot {} of {volume} {verb}", data(DataKey::Snapshot));
 
     match event.kind {
         EventKind::RepositoryRefMoved if commit.is_empty() => {
@@ -58,6 +60,18 @@ pub fn summary(event: &Event) -> String {
             let found = data(DataKey::Data);
             format!("Service {service} of {pipeline} in {name} moved to {to}, with {found} data")
         }
+        EventKind::DataSnapshotRequested => snapshot("was requested"),
+        EventKind::DataSnapshotTaken => snapshot("was taken"),
+        EventKind::DataSnapshotDamaged => snapshot("is damaged"),
+        EventKind::DataSnapshotRemoved => snapshot("was deleted"),
+        EventKind::DataImported => snapshot("was imported"),
+        EventKind::DataExported => snapshot("was exported"),
+        EventKind::DataRestoreStarted => snapshot(&format!("is being restored on {to}")),
+        EventKind::DataSnapshotFailed => format!("A snapshot of {volume} failed"),
+        EventKind::DataWalBroken => format!("The WAL of {volume} has a gap"),
+        EventKind::DataMoveStarted => format!("The data of {volume} is being moved to {to}"),
+        EventKind::DataTransferDone => format!("The restore or move of {volume} is done"),
+        EventKind::DataTransferFailed => format!("The restore or move of {volume} failed"),
         EventKind::TargetRelabeled if to.is_empty() => format!("Target {name} has no labels now"),
         EventKind::TargetRelabeled => format!("Target {name} has the labels {to} now"),
         EventKind::ReleaseCreated => format!("Release {name} is ready"),

@@ -217,6 +217,9 @@ async fn removal_of_a_target_names_the_age_of_its_newest_snapshot() {
     let shop = Shop::open().await;
     let target = format!("/v1/targets/{}", shop.record().home.name);
     shop.server.done(&format!("{target}/cordon"), json!({ "why": "old" })).await;
+    let disconnected = [shop.record().home.index].into();
+    let connected = Default::default();
+    shop.server.apply(FleetAction::RecordPresence { server: 1, connected, disconnected }).await;
     let request =
         shop.server.request(Method::DELETE, &format!("{target}?dry_run=true"), Role::Admin);
     let impact = answer(request).await.1.to_string();

@@ -103,7 +103,7 @@ fn of_data(volume: &VolumeName, target: &TargetName, problem: &DataProblem) -> (
         ),
         DataProblem::NoDestination => (
             format!("The data of {volume} has no copy off the cluster's machines"),
-            format!("it is at risk: it is on {target}, and its snapshots are only on the servers"),
+            format!("it is at risk on {target}, because its snapshots are only on the servers"),
         ),
     }
 }

@@ -121,7 +121,7 @@ pub fn in_progress(transfer: &DataTransferView) -> String {
 fn facts(context: &Context, volume: &VolumeView) -> String {
     let now = context.now_ms();
     let transfer = volume.transfer.as_ref().map(|transfer| {
-        let began = human::ago(transfer.started_at, now);
+        let began = human::date_time(transfer.started_at, &context.zone);
         let text = human::one_line(&in_progress(transfer), 2 * PHRASE_CHARS_MAX);
         format!("{text} (begun {began} by {})", transfer.by)
     });
