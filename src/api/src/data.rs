@@ -5,7 +5,7 @@ use swell_records::data::{Method, Stage};
 use swell_values::ids::{EnvironmentName, PipelineName, RolloutId, TargetName};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::{fleet::lifecycle::ConsequenceView, open::Open};
+use crate::open::Open;
 
 /// The data directories of one instance.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -222,17 +222,6 @@ pub struct CreateMove {
     pub allow_data_loss: bool,
     /// Reason, recorded in the event log.
     pub why: Option<String>,
-}
-
-/// What a restore or a move would do, or the transfer that has begun.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct TransferStartView {
-    /// What would happen, in sentences. Empty unless this was a dry run.
-    pub consequences: Vec<ConsequenceView>,
-    /// What a restore would bring back. Null unless this was the dry run of a restore.
-    pub plan: Option<RestorePlanView>,
-    /// The transfer. Null in a dry run.
-    pub transfer: Option<DataTransferView>,
 }
 
 /// What a restore would bring back.

@@ -2,10 +2,11 @@
 //!
 //! Everybody who may read a pipeline gets these views, so they never name a stored object.
 
+use swell_api::fleet::lifecycle::TransferStartView;
 use swell_api::{
     data::{
         DataSafetyView, DataTransferKind, DataTransferView, RestorePlanView, RestorePointView,
-        SnapshotView, TransferStartView, VolumeView,
+        SnapshotView, VolumeView,
     },
     fleet::lifecycle::{ConsequenceView, ImpactView},
     open::Open,
@@ -95,7 +96,7 @@ fn snapshot_view(snapshot: &Snapshot) -> SnapshotView {
 /// The running or last transfer of `volume`.
 pub fn transfer_view(volume: &Volume) -> Option<DataTransferView> {
     let transfer = volume.transfer.as_ref()?;
-    let stopped_at = transfer.stopped_at.filter(|_| transfer.stage == Stage::Done);
+    let stopped_at = if transfer.stage == Stage::Done { transfer.stopped_at } else { None };
     Some(DataTransferView {
         number: transfer.number,
         kind: Open::Known(match transfer.purpose {
@@ -121,7 +122,9 @@ pub fn transfer_view(volume: &Volume) -> Option<DataTransferView> {
 }
 
 fn stage_phrase(volume: &Volume, transfer: &Transfer) -> String {
-    let (from, to, service) = (&transfer.from.name, &transfer.to.name, &volume.service);
+    let from = &transfer.from.name;
+    let to = &transfer.to.name;
+    let service = &volume.service;
     let is_move = transfer.purpose == Purpose::Move;
     match transfer.stage {
         Stage::Preparing if is_move => format!("copying the data on {from}, while {service} runs"),
@@ -208,14 +211,16 @@ fn given_up(volume: &Volume, plan: &RestorePlan) -> String {
 /// What a move of `volume` to the target `to` would do.
 pub fn move_preview(volume: &Volume, to: &TargetName) -> TransferStartView {
     let mut said = Sentences::about(volume);
-    let (from, service) = (&volume.home.name, &volume.service);
+    let from = &volume.home.name;
+    let service = &volume.service;
     said.note("copied", format!("the data is copied from {from} to {to} while {service} runs"));
     said.warn("stops", stops(volume, to, "while the last changes are copied"));
     TransferStartView { consequences: said.all, plan: None, transfer: None }
 }
 
 fn stops(volume: &Volume, to: &TargetName, during: &str) -> String {
-    let (pipeline, service) = (&volume.deployment.pipeline, &volume.service);
+    let pipeline = &volume.deployment.pipeline;
+    let service = &volume.service;
     if pipeline.is_accessory() {
         let application = pipeline.owner();
         format!("{application} and {pipeline} stop {during}; {service} then starts on {to}")
@@ -258,7 +263,9 @@ impl Sentences {
             (None, _) => {}
         }
         for migration in &plan.undone_migrations {
-            let (name, run, release) = (&migration.name, migration.run, &migration.release);
+            let name = &migration.name;
+            let run = migration.run;
+            let release = &migration.release;
             let detail = format!(
                 "that data lacks the migration `{name}` of {release} ({run}), which then counts as \
                  not run"
@@ -298,7 +305,7 @@ pub fn mention_snapshots<T: ReadTables>(
 
         // Services that share directories have one volume, under the name of the first.
         let own = volumes.iter().find(|volume| volume.service == *service);
-        let shared = volumes.first().filter(|_| volumes.len() == 1);
+        let shared = if volumes.len() == 1 { volumes.first() } else { None };
         shown.detail += &match own.or(shared).map(newest) {
             Some(Some(snapshot)) => format!(
                 "; its newest snapshot is {} old, and `swell data restore {} -e {} --to TARGET` \

@@ -1,6 +1,7 @@
 //! The API's views of a change's effects on dependent resources, and of the cleanup that remains
 //! afterward.
 
+use crate::data::{DataTransferView, RestorePlanView};
 use serde::{Deserialize, Serialize};
 use swell_records::lifecycle::Consequence;
 use utoipa::{IntoParams, ToSchema};
@@ -27,6 +28,17 @@ impl ImpactView {
         let consequences = all.iter().take(LISTED_MAX).map(ConsequenceView::from).collect();
         Self { dry_run, consequences, more: all.len().saturating_sub(LISTED_MAX) }
     }
+}
+
+/// What a restore or a move would do, or the transfer that has begun.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TransferStartView {
+    /// What would happen, in sentences. Empty unless this was a dry run.
+    pub consequences: Vec<ConsequenceView>,
+    /// What a restore would bring back. Null unless this was the dry run of a restore.
+    pub plan: Option<RestorePlanView>,
+    /// The transfer. Null in a dry run.
+    pub transfer: Option<DataTransferView>,
 }
 
 /// Effect of a change on one dependent.

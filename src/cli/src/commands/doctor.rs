@@ -93,8 +93,8 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     checks
 }
 
-/// One failed check for each condition that is a failure, or one passed check if there is none. Data
-/// without a destination gets a warning.
+/// One failed check for each condition that is a failure, or one passed check if there is none.
+/// Data without a destination gets a warning.
 async fn conditions(client: &Client) -> Vec<Check> {
     let answer = client.send_once(api::get_conditions()).await;
     let mut conditions = match answer {

@@ -107,7 +107,7 @@ pub(super) async fn follow_new_password(
 
     let deployment = &answer.view;
     let DeploymentView { pipeline, environment, .. } = deployment;
-    if let Some(restart) = deployment.restart.as_ref().filter(|_| is_restarting) {
+    if is_restarting && let Some(restart) = &deployment.restart {
         context.output.progress(format!("{pipeline} in {environment}: {}", restart.summary));
         if restart.state == RestartState::Failed {
             let hint = format!("repair that, and run `swell restart {pipeline} -e {environment}`");

@@ -159,7 +159,8 @@ async fn failed_transfer_fails_the_command_and_says_why() {
 async fn interrupted_transfer_goes_on_and_the_message_names_cancel() {
     let server = showing(|_| at_stage("fetching")).await;
     let moving = typed(&server.addr, &["data", "move", "shop+db", "--to", "web-2"]);
-    let (interrupt, err) = (moving.context.interrupt.clone(), moving.err());
+    let interrupt = moving.context.interrupt.clone();
+    let err = moving.err();
     let pressing = async {
         until("the first stage", || err.text().contains("now fetching")).await;
         interrupt.press();

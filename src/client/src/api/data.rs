@@ -1,10 +1,11 @@
 //! The operations on volumes and their snapshots.
 
 use crate::{request::Request, response::Download};
+use swell_api::fleet::lifecycle::TransferStartView;
 use swell_api::{
     data::{
         CreateMove, CreateRestore, RequestedSnapshotView, SnapshotRemovalQuery,
-        SnapshotRemovalView, TransferStartView, VolumeFilter, VolumeView,
+        SnapshotRemovalView, VolumeFilter, VolumeView,
     },
     fleet::lifecycle::DryRun,
     page::Page,

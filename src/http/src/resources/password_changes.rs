@@ -95,7 +95,8 @@ pub async fn create(
 }
 
 /// Records that the database has its new password, and restarts the application with it. The
-/// accessory keeps running. Returns the application's deployment, whose `restart` shows the progress.
+/// accessory keeps running. Returns the application's deployment, whose `restart` shows the
+/// progress.
 #[utoipa::path(
     post, path = "/v1/password-changes/confirm", operation_id = "confirmPasswordChange",
     tag = "secrets",
@@ -138,14 +139,16 @@ fn adoption(
     version: u32,
     why: Option<String>,
 ) -> EnvironmentAction {
-    let (name, pipeline) = (accessory.environment.clone(), accessory.pipeline.clone());
+    let name = accessory.environment.clone();
+    let pipeline = accessory.pipeline.clone();
     EnvironmentAction::AdoptPassword { name, pipeline, secret, version, why }
 }
 
 /// Reads the name of the password's secret and the database's port from the running definition.
 fn password_and_port(view: &View, accessory: &DeploymentId) -> Result<(SecretName, u16), Problem> {
     let Some(stable) = Deployment::load(view, accessory)?.stable else {
-        let (environment, pipeline) = (accessory.environment.clone(), accessory.pipeline.clone());
+        let environment = accessory.environment.clone();
+        let pipeline = accessory.pipeline.clone();
         return Err(Rejection::NotDeployed { environment, pipeline }.into());
     };
     let service =
@@ -169,7 +172,8 @@ async fn concerned(
     accessory: &DeploymentId,
     secret: &SecretName,
 ) -> Result<PasswordChange, Problem> {
-    let (accessory, secret) = (accessory.clone(), secret.clone());
+    let accessory = accessory.clone();
+    let secret = secret.clone();
     app.read_latest(move |view| {
         check_password_change(view, &accessory)?;
         let change = password_change(view, &accessory, secret.as_str())?.ok_or_else(|| {

@@ -125,7 +125,8 @@ fn places(text: &str, password: &str) -> Vec<Range<usize>> {
 }
 
 fn is_password_at(text: &str, place: &Range<usize>) -> bool {
-    let (before, after) = (&text[..place.start], &text[place.end..]);
+    let before = &text[..place.start];
+    let after = &text[place.end..];
     if place.len() >= DISTINCT_BYTES_MIN {
         return !before.ends_with(char::is_alphanumeric)
             && !after.starts_with(char::is_alphanumeric);
@@ -174,7 +175,8 @@ mod tests {
 
     #[test]
     fn long_password_is_found_anywhere_and_not_as_a_part_of_its_successor() {
-        let (old, new) = ("0123456789abcdef", "0123456789abcdef-2");
+        let old = "0123456789abcdef";
+        let new = "0123456789abcdef-2";
         assert_eq!(longest_in(&format!(r#"{{"key":"{old}"}}"#), &[new, old]), Some(old));
         assert_eq!(longest_in(&format!("mysql://app:{new}@db"), &[new, old]), Some(new));
         assert_eq!(longest_in(&format!("mysql://app:{old}2@db"), &[old]), None);

@@ -16,10 +16,11 @@ use crate::{
     problem::Problem,
     reads::page::{self, Page},
 };
+use swell_api::fleet::lifecycle::TransferStartView;
 use swell_api::{
     data::{
         CreateMove, CreateRestore, RequestedSnapshotView, SnapshotRemovalQuery,
-        SnapshotRemovalView, TransferStartView, VolumeFilter, VolumeView,
+        SnapshotRemovalView, VolumeFilter, VolumeView,
     },
     fleet::lifecycle::DryRun,
 };

@@ -23,8 +23,8 @@ pub struct Backup {
     /// PostgreSQL is not frozen.
     #[schemars(with = "written_forms::DurationText")]
     pub pause: Millis,
-    /// A command that writes a dump to its standard output, in place of a copy of the files. It runs
-    /// beside the instance.
+    /// A command that writes a dump to its standard output, in place of a copy of the files. It
+    /// runs beside the instance.
     pub command: Vec<String>,
     /// The command that reads such a dump from its standard input. It runs beside a new instance
     /// that has started without data.

@@ -1,3 +1,5 @@
+//! Tests the freezer and its guard with real processes.
+
 use std::process::{Child, Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};

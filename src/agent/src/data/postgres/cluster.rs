@@ -13,6 +13,7 @@ use nix::{
     fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2, readlinkat},
 };
 
+use super::as_owner::AS_OWNER;
 use crate::data::directories::{Directories, Directory};
 
 /// How far below a data directory a cluster is found. The image of version 18 uses two levels.
@@ -21,8 +22,6 @@ const DEPTH_MAX: usize = 3;
 const SEARCHED_MAX: usize = 256;
 /// The most that is read of a file that is not part of the WAL.
 const FILE_BYTES_MAX: u64 = 64 << 10;
-/// The script that runs PostgreSQL's programs.
-const AS_OWNER: &str = include_str!("as_owner.sh");
 
 /// A data directory of PostgreSQL, which PostgreSQL calls a cluster.
 pub(super) struct Cluster {

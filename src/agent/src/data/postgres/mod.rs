@@ -12,8 +12,10 @@
 //! - `wal`: sends the new WAL, and makes restore points
 //! - `server`: connects to a running server
 //! - `cluster`: the files of a data directory
+//! - `as_owner`: runs a program as the owner of the data
 //! - `lsn`: positions in the WAL, and the files that hold them
 
+mod as_owner;
 mod base_backup;
 mod cluster;
 mod lsn;

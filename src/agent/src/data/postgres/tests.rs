@@ -120,7 +120,7 @@ impl Volume {
 
     fn program(&self, name: &str) -> Command {
         let mut command = Command::new("sh");
-        command.args(["-c", include_str!("as_owner.sh"), "sh"]);
+        command.args(["-c", super::as_owner::AS_OWNER, "sh"]);
         command.arg(&self.directories.0[0].real).arg("").arg(bin()).arg(name);
         command.env("PGDATA", self.data()).env("PGHOST", self.data());
         command.env("PGUSER", "shop").env("PGDATABASE", "postgres");

@@ -27,7 +27,8 @@ use swell_records::data::Method;
 pub struct ImportArgs {
     #[command(flatten)]
     pub volume: VolumeArgs,
-    /// Tar file with one top-level directory for each entry of `data`, as `swell data export` writes
+    /// Tar file with one top-level directory for each entry of `data`, as `swell data export`
+    /// writes
     pub file: PathBuf,
     #[command(flatten)]
     pub replace: ReplaceArgs,
@@ -100,7 +101,8 @@ pub async fn export(context: &Context, args: ExportArgs) -> Result<Exit> {
         "snapshot": number, "at": at,
     });
     context.output.result(&value, || {
-        let (file, size) = (args.file.display(), human::bytes(size));
+        let file = args.file.display();
+        let size = human::bytes(size);
         let at = human::date_time(at, &context.zone);
         format!("wrote {file} ({format}, {size}): snapshot {number}, taken {at}\n")
     })?;

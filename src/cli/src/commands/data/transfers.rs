@@ -14,8 +14,9 @@ use crate::{
     input::{parse, parse_optional},
     past_time::PastTime,
 };
+use swell_api::fleet::lifecycle::TransferStartView;
 use swell_api::{
-    data::{CreateMove, CreateRestore, DataTransferView, TransferStartView},
+    data::{CreateMove, CreateRestore, DataTransferView},
     fleet::lifecycle::DryRun,
 };
 use swell_client::{Answer, api};

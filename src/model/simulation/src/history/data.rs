@@ -127,7 +127,8 @@ impl History {
             let action = if self.random.chance(10) {
                 DataAction::FailWal { volume, kind: FailureKind::WalLost, why: "a gap".to_owned() }
             } else {
-                let (head, age) = (Some(snapshot.root), Some(Millis(0)));
+                let head = Some(snapshot.root);
+                let age = Some(Millis(0));
                 DataAction::ExtendWal {
                     volume,
                     snapshot: snapshot.number,
@@ -204,7 +205,8 @@ impl History {
             0 => self.person(DestinationAction::Remove).map(drop),
             1 => self.person(DestinationAction::Prune { generations: [u64::MAX].into() }).map(drop),
             _ => {
-                let (revision, progress) = (destination.revision, CopyProgress::default());
+                let revision = destination.revision;
+                let progress = CopyProgress::default();
                 self.lead(DestinationAction::RecordProgress { revision, progress })
             }
         }

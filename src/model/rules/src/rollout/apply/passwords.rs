@@ -104,11 +104,11 @@ pub(crate) fn adopt<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let database = Deployment::load(context.tables, accessory)?;
     let change = password_change(context.tables, accessory, secret.as_str())?;
-    let (Some(stable), Some(change), true) =
-        (&database.stable, change, accessory.pipeline.is_accessory())
-    else {
-        return Err(invalid("secret", format!("no accessory {accessory} runs with `{secret}`")));
-    };
+    let unused = || invalid("secret", format!("no accessory {accessory} runs with `{secret}`"));
+    if !accessory.pipeline.is_accessory() {
+        return Err(unused());
+    }
+    let (stable, change) = database.stable.as_ref().zip(change).ok_or_else(unused)?;
     // An open rollout has pinned versions of its own, which would replace this one.
     precedence::check(&database, Activity::Rotation)?;
     let Some(current) = change.versions.first().filter(|it| it.version.number == version) else {

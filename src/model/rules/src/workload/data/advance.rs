@@ -1,5 +1,5 @@
-//! Takes the steps that follow from the state of a deployment's volumes. The leader asks whether one
-//! is due, and `apply` decides again, so no command names a step.
+//! Takes the steps that follow from the state of a deployment's volumes. The leader asks whether
+//! one is due, and `apply` decides again, so no command names a step.
 
 use swell_records::{
     cluster::Cluster,

@@ -1,5 +1,5 @@
-//! Keeps deployments stopped while their data is replaced. A halt is a fence that its targets do not
-//! lift by answering it, so desired states, routes and names need to know nothing else.
+//! Keeps deployments stopped while their data is replaced. A halt is a fence that its targets do
+//! not lift by answering it, so desired states, routes and names need to know nothing else.
 
 use roaring::RoaringBitmap;
 use swell_records::{
@@ -77,7 +77,8 @@ pub(super) fn stop<T: Tables>(
     targets: &RoaringBitmap,
 ) -> Result<(), RuleError> {
     let mut deployment = Deployment::load(context.tables, id)?;
-    // A target would fall back on the release that it has kept from before a restore of the cluster.
+    // A target would fall back on the release that it has kept from before a restore of the
+    // cluster.
     deployment.keepers -= targets;
     fence::hold(&mut deployment.fence, targets, context.index);
     context.put_deployment(&mut deployment)?;

@@ -58,7 +58,8 @@ struct Point<'v> {
     at: Timestamp,
 }
 
-/// Plans `request` at the wall-clock time `now`. Whether it may begin is decided when it is applied.
+/// Plans `request` at the wall-clock time `now`. Whether it may begin is decided when it is
+/// applied.
 ///
 /// # Errors
 /// When the volume or the target does not exist, or no good snapshot has that moment.

@@ -251,7 +251,8 @@ fn failure_is_a_condition_until_a_later_attempt_succeeds() {
 #[test]
 fn only_the_target_of_a_job_is_believed_and_gets_orders() {
     let mut site = Site::new("");
-    let (volume, other) = (site.volume(), site.spare());
+    let volume = site.volume();
+    let other = site.spare();
     let job = volume.job.as_ref().unwrap().number;
     let report = stored(Method::Frozen);
     let action = DataAction::Report { volume: volume.volume_key(), job, report };
@@ -335,7 +336,8 @@ fn time_that_the_saved_wal_lacks_is_fetched_from_the_database_first() {
 fn gap_in_the_wal_is_a_condition_and_brings_a_new_base_backup() {
     let mut site = Site::with_snapshot(Method::BaseBackup);
     let volume = site.volume();
-    let (kind, why) = (FailureKind::WalLost, "a gap".to_owned());
+    let kind = FailureKind::WalLost;
+    let why = "a gap".to_owned();
     let action = DataAction::FailWal { volume: volume.volume_key(), kind, why };
     site.world.by(Role::Agent, volume.home.name.as_str(), action).unwrap();
     assert!(site.conditions().contains(&ConditionKind::WalBroken));
@@ -348,7 +350,8 @@ fn gap_in_the_wal_is_a_condition_and_brings_a_new_base_backup() {
 #[test]
 fn move_stops_the_application_first_and_starts_it_last() {
     let mut site = Site::with_snapshot(Method::Frozen);
-    let (from, to) = (site.volume().home.index, site.spare());
+    let from = site.volume().home.index;
+    let to = site.spare();
     site.begin_move(to);
     site.run_to(Stage::Fetching);
     assert_eq!(site.running(SHOP), [0, 1, 2]);
@@ -382,7 +385,8 @@ fn failure_of_any_job_of_a_move_leaves_the_old_copy_in_charge() {
 #[test]
 fn restore_from_a_lost_target_needs_another_one_and_fences_the_old_copy() {
     let mut site = Site::with_snapshot(Method::Frozen);
-    let (from, to) = (site.volume().home.index, site.spare());
+    let from = site.volume().home.index;
+    let to = site.spare();
     site.lose(from);
     let in_place = DataAction::Restore(site.restoring(Moment::Newest, None));
     assert_eq!(site.world.refused(in_place), "data_unreachable");

@@ -334,7 +334,8 @@ fn enter<T: Tables>(
         transfer.stopped_at = Some(context.at);
     }
     let transfer = transfer.clone();
-    let (from, to) = (transfer.from.index, transfer.to.index);
+    let from = transfer.from.index;
+    let to = transfer.to.index;
     let is_move = transfer.purpose == Purpose::Move;
     volume.job = None;
 

@@ -40,8 +40,8 @@ pub(super) fn apply<T: Tables>(
 #[derive(Clone, Copy)]
 enum Proof<'v> {
     None,
-    /// The new target has installed the directories of `volume`. If the old one `has_stopped`, it is
-    /// held behind the fence, and cannot have started again.
+    /// The new target has installed the directories of `volume`. If the old one `has_stopped`, it
+    /// is held behind the fence, and cannot have started again.
     Installed {
         volume: &'v Volume,
         has_stopped: bool,

@@ -74,6 +74,7 @@ pub fn next<T: ReadTables>(tables: &T, clocks: &mut Clocks, now: Now) -> Result<
 pub fn has_steps(deployment: &Deployment) -> bool {
     deployment.rotation.is_some()
         || deployment.transfer.is_some()
+        || !deployment.placement.data.is_empty()
         || deployment.open_restart().is_some()
         || !deployment.old_password.is_empty()
         || deployment.is_catching_up()

@@ -133,14 +133,17 @@ pub fn notes<T: ReadTables>(
         };
         let name = given.id.name.clone();
 
-        if let Some(accessory) = passwords.accessory_of(given).filter(|_| !passwords.fits(given)) {
+        if !passwords.fits(given)
+            && let Some(accessory) = passwords.accessory_of(given)
+        {
             notes.push(SecretNote::LacksPassword { name, accessory: accessory.clone() });
         } else if running.pinned(environment, name.as_str()).is_some()
             && let Some(now) = choose(&running)
             && (given.version.created_at, given.version.number)
                 < (now.version.created_at, now.version.number)
         {
-            let (from, to) = (now.version.number, given.version.number);
+            let from = now.version.number;
+            let to = given.version.number;
             notes.push(SecretNote::GoesBack { name, from, to });
         }
     }

@@ -155,7 +155,9 @@ fn new_password_reaches_the_application_only_with_its_accessory() {
     let mut world = running(DATABASE);
     set_password_and_url(&mut world);
     for secret in ["password", "url"] {
-        let (environment, pipeline, secret) = (name("production"), name("shop"), name(secret));
+        let environment = name("production");
+        let pipeline = name("shop");
+        let secret = name(secret);
         world.ok(EnvironmentAction::RotateSecret {
             name: environment,
             pipeline,

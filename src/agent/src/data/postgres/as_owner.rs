@@ -1,8 +1,9 @@
-# Usage: FOLDER VERSION BIN PROGRAM ARGUMENT...
-#
-# Runs one of PostgreSQL's programs as the owner of the data directory FOLDER. BIN is the directory
-# from which the server was last started. This runs inside the service's confinement, where root is
-# only the root of an image.
+//! Runs PostgreSQL's programs as the owner of the data.
+
+/// A shell script with the arguments `FOLDER VERSION BIN PROGRAM ARGUMENT...`. It runs the program
+/// as the owner of the data directory `FOLDER`. `BIN` is the directory from which the server was
+/// last started. This runs inside the service's confinement, where root is only that of an image.
+pub(super) const AS_OWNER: &str = r#"
 set -e
 folder=$1 version=$2 bin=$3 program=$4
 shift 4
@@ -34,3 +35,4 @@ for tool in gosu su-exec; do
     fi
 done
 exec setpriv --reuid "${owner%:*}" --regid "${owner#*:}" --clear-groups "$program" "$@"
+"#;
