@@ -22,6 +22,7 @@ use swell_records::{
     cluster::{Cluster, actor_failure::ActorFailure},
     command::{ClusterAction, Command},
     condition::{Condition, ConditionKind, RecordedCondition},
+    data::{Destination, Home, Volume},
     domain::{
         CallableService, CertificateChoice, Domain, DomainAction, DomainTarget, Frontend,
         GatewayFrontend, Maintenance, NewDomain, Site,
@@ -185,6 +186,8 @@ macro_rules! of_table {
             Table::Ownerships => $function::<team::Ownership>($argument),
             Table::Grants => $function::<team::Grant>($argument),
             Table::GrantsByScope => $function::<team::GrantByScope>($argument),
+            Table::Volumes => $function::<Volume>($argument),
+            Table::Destination => $function::<Destination>($argument),
             Table::ServiceAccounts => $function::<team::ServiceAccount>($argument),
         }
     };
@@ -464,6 +467,10 @@ fn print_golden() {
         offset: 7,
         exposure: Default::default(),
     });
+
+    let home = Home { index: 1, name: name("web-1") };
+    world.put(&Volume::new(name("shop+db/production"), name("db"), home, world.now));
+    world.put(&Destination { location: "/backups".into(), ..Destination::default() });
 
     world.put(&team::Team::new(name("pay")));
     let role = Some(team::TeamRole::Developer);

@@ -99,7 +99,8 @@ impl History {
             Work::Snapshot { .. } if self.faults && self.random.chance(30) => JobReport::Copied,
             Work::Snapshot { is_stopped, .. } => {
                 // Every other volume of an accessory is PostgreSQL's.
-                let has_wal = id.pipeline.is_accessory() && volume.id.0.is_multiple_of(2) && !is_stopped;
+                let has_wal =
+                    id.pipeline.is_accessory() && volume.id.0.is_multiple_of(2) && !is_stopped;
                 JobReport::Stored {
                     root: root_of(directory.rows),
                     bytes: 1,

@@ -2,6 +2,7 @@
 
 use swell_records::{
     build::cache::SavedCache,
+    data::{Cause, Failure, FailureKind, Job, Mark, Method, Snapshot, Volume, Wal, Work},
     failing_requests::{FailingRequests, RequestFault},
     fleet::{
         Environment, RegisteredGateway, Target,
@@ -20,7 +21,13 @@ use swell_records::{
     task::TaskHistory,
 };
 use swell_rules::testing::World;
-use swell_values::{ids::TaskId, principal::Principal, testing::name, units::Timestamp};
+use swell_values::{
+    digest::Digest,
+    ids::{RolloutId, TaskId},
+    principal::Principal,
+    testing::name,
+    units::{Millis, Timestamp},
+};
 
 /// Changes the first record of a table.
 fn edit<R: Record>(world: &mut World, change: impl FnOnce(&mut R)) {
@@ -48,6 +55,7 @@ pub(super) fn fill(world: &mut World) {
     edit(world, |restore: &mut Restore| restore.undeployed = [name("blog/staging")].into());
 
     fill_protection(world);
+    edit(world, fill_volume);
     edit(world, fill_deployment);
     edit(world, |chunk: &mut RolloutTargets| chunk.sets.interrupted = chunk.sets.changed);
     edit(world, |rollout: &mut RolloutHead| {
@@ -130,4 +138,29 @@ fn placement() -> Placement {
 
 fn statement() -> Statement {
     Statement { by: Principal::system("test"), why: Some("an outage".into()), at: Timestamp(7) }
+}
+
+fn fill_volume(volume: &mut Volume) {
+    let at = Timestamp(7);
+    let mark = Mark { rollout: RolloutId(1), at, position: Some(8), application: None };
+    volume.snapshots.push(Snapshot {
+        number: 1,
+        at,
+        cause: Cause::Deploy(RolloutId(1)),
+        method: Method::BaseBackup,
+        root: Digest::of(b"root"),
+        bytes: 9,
+        pause: Millis(0),
+        directories: ["pg".to_owned()].into(),
+        target: name("web-1"),
+        release: Some(name("shop+db@1")),
+        application: Some(name("shop@1")),
+        secrets: [(name("shop/db_password"), 1)].into(),
+        undone_migrations: vec![TaskId(1)],
+        wal: Some(Wal { head: None, end: 8, until: at, is_open: true, marks: vec![mark] }),
+        safe_until: Some(at),
+        damage: None,
+    });
+    volume.job = Some(Job { number: 2, target: 1, since: at, work: Work::Mark });
+    volume.failure = Some(Failure { at, kind: FailureKind::TooSlow, why: "slow".into() });
 }
