@@ -47,7 +47,8 @@ use walkdir::WalkDir;
 use super::{
     Address, DestinationAccess, Keeper, MachineFiles, Remains, check, cluster,
     directory::MARKER,
-    generation::Generation,
+    generation::{Generation, is_spoiled},
+    place::Place,
     session::{Job, Session, Tenure},
     sweep, volumes,
 };
@@ -210,7 +211,7 @@ impl World {
         let mut packer = tree::Packer::new(stream::Writer::new(&key, &local), owners);
         packer.add("db", &source, tree::Options { is_live: false, skip: &|_| false }).unwrap();
         let stored = packer.finish().unwrap().finish().unwrap();
-        let at = Timestamp(number * 1000);
+        let at = self.node.now();
         Snapshot {
             number,
             at,
@@ -420,10 +421,14 @@ fn destination_of_another_cluster_is_refused_and_another_key_opens_nothing() {
 }
 
 #[test]
-fn bucket_that_does_not_exist_is_not_taken_for_an_empty_one() {
+fn bucket_that_refuses_the_credentials_is_not_taken_for_an_empty_one() {
     with_world(true, |world| {
-        let address = Address { location: "s3://other".to_owned(), ..world.address.clone() };
-        world.runtime.block_on(world.access.claim(address, world.recipients())).unwrap_err();
+        let wrong = "aws_access_key_id = key\naws_secret_access_key = wrong\n".to_owned();
+        let address = Address { credentials: Some(wrong.into()), ..world.address.clone() };
+        let place = Arc::new(Place::open(address).unwrap());
+        place.claim(&world.seal_key).unwrap_err();
+        let generation = Generation { place, number: 1, seal_key: world.seal_key.clone() };
+        assert!(!is_spoiled(&generation.get(Digest::default()).unwrap_err()));
     });
 }
 
@@ -556,6 +561,7 @@ fn sweep_deletes_only_what_nothing_names_or_pins() {
             world.record(&[&world.snapshot(3, "kept")]);
             world.copy(&session);
 
+            assert!(!world.files_of("far", expired.root).is_empty());
             session.pin(Job::Snapshot(ID), pinned.root).unwrap();
             sweep::sweep(&session, &world.volumes()).unwrap();
             assert!(world.files_of("far", expired.root).is_empty());

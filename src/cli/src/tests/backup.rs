@@ -1,4 +1,4 @@
-//! Tests which files `swell backup create` leaves on disk.
+//! Tests which files `swell backup create` leaves on disk, and which flags of backups go together.
 
 use std::{fs, sync::Arc};
 
@@ -18,4 +18,28 @@ async fn interrupted_backup_leaves_no_file() {
     until("the unfinished file", || files() == 2).await;
     context.interrupt.press();
     assert_eq!((end.await.unwrap().exit, files()), (Exit::Failed, 1));
+}
+
+#[test]
+fn flags_of_a_destination_need_the_command_that_they_belong_to() {
+    let is_valid = |flags: &str| {
+        let words = ["swell", "setup"].into_iter().chain(flags.split(' '));
+        <crate::Cli as clap::Parser>::try_parse_from(words).is_ok()
+    };
+    for flags in [
+        "--destination /far",
+        "--destination s3://far --credentials file --to key.pub --no-acme",
+        "--restore /far --key key --generation 1 --skip-damaged",
+    ] {
+        assert!(is_valid(flags), "{flags}");
+    }
+    for flags in [
+        "--restore /far",
+        "--restore /far --key key --destination /far",
+        "--restore /far --key key --no-acme",
+        "--destination /far --generation 1",
+        "--key key",
+    ] {
+        assert!(!is_valid(flags), "{flags}");
+    }
 }
