@@ -9,6 +9,7 @@ use std::{
 };
 
 use serde_json::Value;
+use swell_system::clock::unix_ms;
 
 use super::seaweed::{CREDENTIALS, Seaweed};
 use crate::{
@@ -22,6 +23,7 @@ use crate::{
 };
 
 const DOMAIN: &str = "bank.example.com";
+const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// The rows of this time before the loss may be missing.
 const LOST_MAX: Duration = Duration::from_secs(60);
@@ -45,7 +47,11 @@ impl World {
     }
 
     fn boot(&self, name: &str, number: u8) -> Host {
-        Host::boot_with_share(name, number, self.share.path())
+        let host = Host::boot_with_share(name, number, self.share.path());
+        // A debug build of the S3 client panics on a machine that trusts no authority at all.
+        fs::copy(AUTHORITIES, self.share.path().join("authorities")).unwrap();
+        host.sh(&format!("install -D -m 644 /mnt/share/authorities {AUTHORITIES}"));
+        host
     }
 
     /// Sets up the first machine, and launches the bank. The image and the project are then only on
@@ -152,6 +158,12 @@ fn lost_machine_comes_back_from_a_directory_that_a_careless_drill_has_used() {
     network::enter();
     let world = World::new("/mnt/share/backups");
     world.lose_and_restore(|one| {
+        let created_by = unix_ms();
+        wait_until("the destination has the tables", || {
+            let volumes = one.items("data ls shop+db");
+            volumes[0]["safe_until"].as_u64() >= Some(created_by)
+        });
+
         let drill = world.boot("drill", 3);
         show(&drill, &world.restore_line(""));
         let teller = teller_of(&drill);
