@@ -61,7 +61,8 @@ pub struct SetupArgs {
 #[command(group = clap::ArgGroup::new("of_location")
     .args(["key", "endpoint", "region", "credentials"]).multiple(true).requires("location"))]
 #[command(group = clap::ArgGroup::new("of_restore")
-    .args(["generation", "skip_damaged"]).multiple(true).requires("restore"))]
+    .args(["generation", "skip_damaged"]).multiple(true).requires("restore")
+    .conflicts_with("destination"))]
 struct BackupArgs {
     /// Copy backups and snapshots of data to this mounted directory, or to s3://BUCKET/PREFIX
     #[arg(long, value_name = "LOCATION", group = "location")]

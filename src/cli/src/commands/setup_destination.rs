@@ -101,8 +101,13 @@ impl Arranged {
             (Some(location), Some(key)) => format!(
                 "Backups and snapshots of data go to {location}. Only the recovery key opens them.\n\
                  Move {} to a safe place off this machine now. If this machine is lost, run on a \
-                 new one:\n  swell setup --restore {location} --key FILE\n",
-                key.display()
+                 new one:\n  swell setup --restore {location} --key FILE{}\n",
+                key.display(),
+                if location.starts_with("s3://") {
+                    " --credentials FILE [--endpoint URL]"
+                } else {
+                    ""
+                }
             ),
         }
     }
