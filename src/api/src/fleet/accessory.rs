@@ -119,6 +119,8 @@ pub struct PasswordChangeView {
     pub containing: Vec<String>,
     /// Port on which the database listens.
     pub port: u16,
+    /// Time to wait before the password is set, so that the warm release has made room.
+    pub wait_ms: u64,
 }
 
 /// A password that has been set in the database of an accessory.

@@ -25,9 +25,12 @@ use swell_rules::{
 use swell_values::{
     digest::Digest,
     ids::{DeploymentId, EnvironmentName, PipelineName, SecretName, ServiceName},
+    principal::Principal,
     secret::SecretValue,
+    units::Millis,
 };
 use swell_views::fleet::deployment_view;
+use swell_wire::interfaces::Proposal;
 
 use super::{
     password_search::{self, longest_in, open_available, replaced},
@@ -47,6 +50,8 @@ const USUAL_PORT: u16 = 5432;
 const PASSWORD_BYTES_MAX: usize = 99;
 /// How many other versions a client gets to try.
 const OTHER_VERSIONS_MAX: usize = 4;
+const DRAIN_BEGINS_WITHIN: Millis = Millis::from_secs(1);
+const DRAIN_WAIT_MAX: Millis = Millis::from_secs(300);
 const BY_HAND: &str = "change the password by hand, as the guide to accessories shows";
 
 /// Stores a new password for an accessory that runs PostgreSQL, and a version with that password of
@@ -91,7 +96,25 @@ pub async fn create(
         other_versions: others.map(|it| it.version.number).take(OTHER_VERSIONS_MAX).collect(),
         containing: stored.containing.iter().map(|it| it.id.to_string()).collect(),
         port,
+        wait_ms: stop_warm_release(&app, &accessory.owner()).await?.0,
     }))
+}
+
+/// Stops the warm release of `application`, and returns how long its instances drain. The restart
+/// needs their ports, and would otherwise wait for them while the old password no longer works.
+async fn stop_warm_release(app: &App, application: &DeploymentId) -> Result<Millis, Problem> {
+    let split = app.read_here(|view| Ok(Deployment::load(view, application)?.split))?;
+    let Some(split) = split.filter(|split| split.warm_until().is_some()) else {
+        return Ok(Millis(0));
+    };
+    let services = app.read_here(|view| releases::of(view, &split.old))?.file.service;
+    let warm = services.iter().filter(|(name, _)| split.services.contains(*name));
+    let drain = warm.map(|(_, service)| service.stop.drain).max().unwrap_or(Millis(0));
+
+    let (name, pipeline) = (application.environment.clone(), application.pipeline.clone());
+    let stop = EnvironmentAction::StopWarmRelease { name, pipeline, rollout: split.rollout };
+    app.proposer.propose(Proposal::new(stop, Principal::system("server"))).await?;
+    Ok(Millis(drain.0 + DRAIN_BEGINS_WITHIN.0).min(DRAIN_WAIT_MAX))
 }
 
 /// Records that the database has its new password, and restarts the application with it. The

@@ -113,6 +113,7 @@ pub async fn rotate(context: &Context, args: RotatePasswordArgs) -> Result<Exit>
     let repeat = |failure: Failure| {
         failure.hint("no password is lost; run this command again to complete the change")
     };
+    wait_for_warm_release(context, Millis(change.wait_ms)).await.map_err(repeat)?;
     database.set_password(&secret, change).await.map_err(repeat)?;
     let CreatePasswordChange { pipeline, name, environment, why, .. } = request;
     let version = change.version;
@@ -127,6 +128,19 @@ pub async fn rotate(context: &Context, args: RotatePasswordArgs) -> Result<Exit>
         format!("{accessory} in {environment} has version {version} of {}\n", change.secret)
     })?;
     Ok(exit)
+}
+
+async fn wait_for_warm_release(context: &Context, wait: Millis) -> Result<()> {
+    if wait == Millis(0) {
+        return Ok(());
+    }
+    context.output.progress(format!("waiting {wait} for the warm release to stop"));
+    tokio::select! {
+        () = tokio::time::sleep(wait.as_duration()) => Ok(()),
+        () = context.interrupt.pressed() => {
+            Err(Failure::new(Exit::Failed, "interrupted", "the new password is only stored"))
+        }
+    }
 }
 
 fn read_password(file: &Path) -> Result<String> {
