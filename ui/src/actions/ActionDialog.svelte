@@ -124,7 +124,12 @@
       <div class="body stack">
         <p><Sentence text={action.effect} /></p>
         {#if action.plan}
-          <PlanChoice request={action.plan} keepsSecrets={!!action.plan.rollback && checked} onplan={(shown) => (plan = shown)} bind:this={planChoice} />
+          <PlanChoice
+            request={action.plan}
+            keepsSecrets={!!action.plan.rollback && checked}
+            onplan={(shown) => (plan = shown)}
+            bind:this={planChoice}
+          />
         {/if}
         {#if action.review}<ChangeSummary rollout={action.review} onshown={() => (reviewed = true)} />{/if}
         {#each fields.filter(({ when }) => !when) as field (field.name)}{@render entry(field)}{/each}

@@ -10,7 +10,11 @@
   import type { PlanRequest } from "./action.svelte";
   import PlanSummary from "./PlanSummary.svelte";
 
-  let { request, keepsSecrets, onplan }: { request: PlanRequest; keepsSecrets: boolean; onplan: (plan: Plan | undefined) => void } = $props();
+  let {
+    request,
+    keepsSecrets,
+    onplan,
+  }: { request: PlanRequest; keepsSecrets: boolean; onplan: (plan: Plan | undefined) => void } = $props();
 
   const { pipeline, rollback } = $derived(request);
   const environments = query(() => (rollback ? undefined : api.GET("/v1/environments", { params: { query: { limit: 500 } } })));
@@ -34,7 +38,9 @@
 
   // The plan is not refreshed by events: what the person has read is what the server is asked to do.
   const plan = query(() =>
-    plannable ? api.POST("/v1/plans", { body: { pipeline, environment, release, rollback, keep_secrets: keepsSecrets || undefined } }) : undefined,
+    plannable
+      ? api.POST("/v1/plans", { body: { pipeline, environment, release, rollback, keep_secrets: keepsSecrets || undefined } })
+      : undefined,
   );
   const planned = $derived(release ?? plan.data?.release);
 
