@@ -258,7 +258,12 @@ pub async fn extract(context: &Context, args: ExtractArgs) -> Result<Exit> {
     let volumes =
         locally(context, "extract", move |local| local.extract(&source, &into, pipeline.as_ref()))
             .await?;
-    let text = || volumes.iter().map(|volume| extracted(context, volume)).collect();
+    let text = || {
+        if volumes.is_empty() {
+            return "the destination has no data to extract\n".to_owned();
+        }
+        volumes.iter().map(|volume| extracted(context, volume)).collect()
+    };
     context.output.result(&json!({ "items": volumes }), text)?;
     Ok(Exit::Done)
 }
