@@ -49,6 +49,13 @@ impl Recovery for FakeRecovery {
         _: &Path,
         _: Option<&PipelineName>,
     ) -> Result<Vec<ExtractedVolume>> {
-        Ok(Vec::new())
+        Ok(vec![ExtractedVolume {
+            pipeline: "shop+db".to_owned(),
+            environment: "production".to_owned(),
+            folder: "files".to_owned(),
+            snapshot: 1,
+            until: 1000,
+            postgres: Some("files/pg".to_owned()),
+        }])
     }
 }
