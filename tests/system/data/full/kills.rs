@@ -98,6 +98,10 @@ impl Killer<'_> {
             }
         }
         self.revive_agents(false);
+        servers.wait_until("both agents are back", |_| {
+            let state = |agent| bank.site.get(&format!("/v1/targets/{agent}"))["state"].clone();
+            AGENTS.map(state) == ["connected", "connected"]
+        });
         bank.volume(bank.database)
     }
 

@@ -80,12 +80,18 @@ fn assert_targets_are_refused(bank: &Bank, number: u64) {
         let body = rmp_serde::to_vec(digest).unwrap();
         ask_as(bank, target, Method::POST, &format!("{volume}/get"), &body).starts_with("200")
     };
-    let mut digests = objects.into_iter().flatten().map(|file| {
-        let bytes = fs::read(file.path()).unwrap_or_default();
-        Digest::of(&bytes)
-    });
-    let chunk = digests.find(|digest| fetch(&home, digest)).expect("the home gets no chunk");
-    assert!(!fetch(&stranger, &chunk));
+    // The newest objects are the volume's, since its WAL is written all the time. Even its home
+    // gets none of them while it stages nothing.
+    let mut files = Vec::from_iter(objects.into_iter().flatten());
+    files.sort_by_key(|file| file.metadata().unwrap().modified().unwrap());
+    let newest = files.iter().rev().take(10);
+    let digests = Vec::from_iter(newest.map(|file| Digest::of(&fs::read(file.path()).unwrap())));
+    assert!(ask_as(bank, &home, Method::POST, &format!("{volume}/spec"), &[0xc0]).starts_with("200"));
+    for digest in &digests {
+        assert!(!fetch(&home, digest));
+        assert!(!fetch(&stranger, digest));
+    }
+    let chunk = digests[0];
 
     let own = bank.volume_path("shop").replace("/v1/", "/v1/agents/");
     let body = rmp_serde::to_vec(&chunk).unwrap();
