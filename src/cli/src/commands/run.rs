@@ -14,6 +14,7 @@ use super::{choose, task::follow_output};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
+    human,
     input::{parse, parse_optional},
 };
 use swell_api::{
@@ -89,14 +90,14 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
         format!("{id}: {release} in {environment}, on {target}")
     }));
     let mut output = String::new();
-    tokio::select! {
+    let dropped = tokio::select! {
         followed = attach(context, &client, &id, &request, &mut output) => followed?,
         () = context.interrupt.pressed() => {
             let why = Why { why: Some("interrupted".to_owned()) };
             client.send(api::cancel_task(&id, &why)).await?;
             return Err(Failure::new(Exit::Failed, "canceled", format!("{id} is being canceled")));
         }
-    }
+    };
 
     let Answer { view: task, mut value } = client.send(api::get_task(&id)).await?;
     value["output"] = output.into();
@@ -104,7 +105,17 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     if task.state != TaskState::Succeeded {
         context.output.error_line(format!("{id}: {}", task.summary));
     }
-    Ok(if task.state == TaskState::Succeeded { Exit::Done } else { Exit::Failed })
+    if task.state != TaskState::Succeeded {
+        return Ok(Exit::Failed);
+    }
+    // Redirected output may be a dump, which must not pass for a whole one.
+    if dropped > 0 && !request.command.is_empty() && !context.output.out_is_terminal {
+        let detail =
+            format!("{id} succeeded, but {} of its output are lost", human::bytes(dropped));
+        let hint = "let the command write into its data, and get that with `swell data export`";
+        return Err(Failure::new(Exit::Failed, "output_dropped", detail).hint(hint));
+    }
+    Ok(Exit::Done)
 }
 
 fn size_of_terminal() -> TerminalSize {
@@ -115,14 +126,14 @@ fn size_of_terminal() -> TerminalSize {
 }
 
 /// Passes input and output until the command has ended. Output that is not printed goes into
-/// `kept`.
+/// `kept`. Returns the number of bytes that were dropped.
 async fn attach(
     context: &Context,
     client: &Client,
     id: &str,
     request: &CreateTask,
     kept: &mut String,
-) -> Result<()> {
+) -> Result<u64> {
     // Leave the terminal unchanged while the command is queued, so that Ctrl-C still reaches this
     // program.
     while client.send(api::get_task(id)).await?.view.state == TaskState::Queued {

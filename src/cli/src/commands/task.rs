@@ -91,16 +91,19 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Passes the output of the run `id` to `take`, until there is no more.
+/// Passes the output of the run `id` to `take`, until there is no more. Returns the number of bytes
+/// that were dropped before they could be read.
 pub(super) async fn follow_output(
     context: &Context,
     client: &Client,
     id: &str,
     mut take: impl FnMut(&[u8]) -> Result<()>,
-) -> Result<()> {
+) -> Result<u64> {
     let mut offset = 0;
+    let mut dropped = 0;
     loop {
         let part = client.send(api::get_task_output(id, &OutputQuery { offset })).await?.view;
+        dropped += part.skipped;
         if part.skipped > 0 {
             context
                 .output
@@ -110,7 +113,7 @@ pub(super) async fn follow_output(
             Failure::new(Exit::Failed, "not_understood", "the server's output is not base64")
         })?)?;
         if part.ended {
-            return Ok(());
+            return Ok(dropped);
         }
         if std::mem::replace(&mut offset, part.next) == part.next {
             tokio::time::sleep(context.pace.events_pause).await;

@@ -86,7 +86,9 @@ fn assert_targets_are_refused(bank: &Bank, number: u64) {
     files.sort_by_key(|file| file.metadata().unwrap().modified().unwrap());
     let newest = files.iter().rev().take(10);
     let digests = Vec::from_iter(newest.map(|file| Digest::of(&fs::read(file.path()).unwrap())));
-    assert!(ask_as(bank, &home, Method::POST, &format!("{volume}/spec"), &[0xc0]).starts_with("200"));
+    assert!(
+        ask_as(bank, &home, Method::POST, &format!("{volume}/spec"), &[0xc0]).starts_with("200")
+    );
     for digest in &digests {
         assert!(!fetch(&home, digest));
         assert!(!fetch(&stranger, digest));

@@ -209,7 +209,7 @@ impl Database<'_> {
             std::future::pending::<Infallible>().await
         };
         tokio::select! {
-            followed = follow_output(context, client, &id, keep) => followed?,
+            followed = follow_output(context, client, &id, keep) => followed.map(drop)?,
             never = feed => match never {},
             () = context.interrupt.pressed() => return Err(self.cancel(&id).await),
         }

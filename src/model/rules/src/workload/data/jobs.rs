@@ -6,7 +6,7 @@ use swell_records::{
     fleet::{connected_of, existing_of, lost_of, outdated::OutdatedMachines},
     rejection::RuleError,
     release::{Artifact, Release},
-    rollout::Deployment,
+    rollout::{Deployment, RolloutHead},
     secret::ReleaseSecrets,
     tables::{ReadTables, Tables, TablesError, key},
     task::TaskHistory,
@@ -69,8 +69,15 @@ pub(super) fn begin<T: Tables>(
 /// What belongs to the data now. An upload may end only after the deploy that asked for it.
 fn basis_of<T: ReadTables>(tables: &T, volume: &Volume) -> Result<Basis, TablesError> {
     let owner = volume.deployment.owner();
-    let release = recorded_release(&Deployment::load(tables, &volume.deployment)?).cloned();
-    let mut pins = match &release {
+    let deployment = Deployment::load(tables, &volume.deployment)?;
+    let release = recorded_release(&deployment).cloned();
+    // A person changes the password in a database before applying it to the accessory, so the data
+    // belongs to the secrets of the change that waits.
+    let change: Option<RolloutHead> = match deployment.next {
+        Some(id) if volume.deployment.pipeline.is_accessory() => tables.get(&key(id.0))?,
+        _ => None,
+    };
+    let mut pins = match change.map(|change| change.release).as_ref().or(release.as_ref()) {
         Some(release) => ReleaseSecrets::load(tables, release)?.pins,
         None => Default::default(),
     };
