@@ -109,7 +109,7 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
         return Ok(Exit::Failed);
     }
     // Redirected output may be a dump, which must not pass for a whole one.
-    if dropped > 0 && !request.command.is_empty() && !std::io::stdout().is_terminal() {
+    if dropped > 0 && !request.command.is_empty() && !io::stdout().is_terminal() {
         let detail =
             format!("{id} succeeded, but {} of its output are lost", human::bytes(dropped));
         let hint = "let the command write into its data, and get that with `swell data export`";
