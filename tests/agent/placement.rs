@@ -122,7 +122,7 @@ async fn lost_directory_is_not_replaced_and_the_service_returns_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copied_data_is_used_after_the_command_in_the_hint() {
+async fn files_of_another_user_are_left_alone_and_the_hint_names_the_import() {
     require_root();
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
@@ -133,9 +133,9 @@ async fn copied_data_is_used_after_the_command_in_the_hint() {
     server.want(&target.name, &[database(&server, port, 5, &["state"])]);
     target.start();
 
-    follow(&failure(&server, "shop", "another user").await.hint);
-    server.until_healthy("shop", 1).await;
-    assert_eq!(run(port, "echo 8 >> $DATA/state/rows; cat $DATA/state/rows"), "78");
+    let hint = failure(&server, "shop", "another user").await.hint;
+    assert!(hint.contains("`swell data import`"), "{hint}");
+    assert_eq!(fs::read_to_string(state.join("rows")).unwrap(), "7");
     target.stop();
 }
 

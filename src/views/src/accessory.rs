@@ -120,6 +120,14 @@ fn notice_and_hint(
     let apply = swell_api::remedy::command(&Remedy::start(id, Consent::default()));
 
     Some(match standing {
+        // After a restore, the files may have an older password than the secret.
+        Standing::Pending(pending) if !pending.secrets.is_empty() => (
+            format!("{named} has a pending change: {}", changes(standing).join(", ")),
+            format!(
+                "if its files keep that password, first set the new one there; then `{apply}` \
+                 restarts it with the change"
+            ),
+        ),
         Standing::Pending(_) => (
             format!("{named} has a pending change: {}", changes(standing).join(", ")),
             format!("`{apply}` restarts it with the change"),

@@ -12,6 +12,7 @@ use swell_api::{
     open::Open,
 };
 use swell_records::{
+    data::Method,
     data::{Cause, Destination, Purpose, Snapshot, Stage, Transfer, Volume, Work},
     lifecycle::Consequence,
     tables::{ReadTables, TablesError},
@@ -184,6 +185,14 @@ pub fn restore_preview(volume: &Volume, plan: &RestorePlan) -> TransferStartView
     said.warn("stops", stops(volume, &plan.to.name, "while the data is replaced"));
     said.add_schema(plan);
     said.add_secrets(plan);
+    if !plan.newer_secrets.is_empty() && volume.deployment.pipeline.is_accessory() {
+        let names = Vec::from_iter(plan.newer_secrets.iter().map(ToString::to_string)).join(", ");
+        let advice = "if the database keeps such a password, set it there again afterward";
+        said.warn("newer_secrets", format!("{names} changed after that moment; {advice}"));
+    }
+    if volume.snapshot(plan.snapshot).is_some_and(|it| it.method == Method::BaseBackup) {
+        said.note("unlogged", "tables that are UNLOGGED come back empty".to_owned());
+    }
 
     let undone = plan.undone_migrations.iter().map(|migration| migration.run.to_string());
     let plan = RestorePlanView {

@@ -111,7 +111,8 @@ async fn stop_warm_release(app: &App, application: &DeploymentId) -> Result<Mill
     let warm = services.iter().filter(|(name, _)| split.services.contains(*name));
     let drain = warm.map(|(_, service)| service.stop.drain).max().unwrap_or(Millis(0));
 
-    let (name, pipeline) = (application.environment.clone(), application.pipeline.clone());
+    let name = application.environment.clone();
+    let pipeline = application.pipeline.clone();
     let stop = EnvironmentAction::StopWarmRelease { name, pipeline, rollout: split.rollout };
     app.proposer.propose(Proposal::new(stop, Principal::system("server"))).await?;
     Ok(Millis(drain.0 + DRAIN_BEGINS_WITHIN.0).min(DRAIN_WAIT_MAX))

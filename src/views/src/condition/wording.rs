@@ -101,6 +101,10 @@ fn of_data(volume: &VolumeName, target: &TargetName, problem: &DataProblem) -> (
             format!("The destination lacks the newest data of {volume}"),
             newest("copy there", safe_until),
         ),
+        DataProblem::DestinationOnServer => (
+            format!("The data of {volume} has no copy off the cluster's machines"),
+            "the destination is a directory on a server's own disk".to_owned(),
+        ),
         DataProblem::NoDestination => (
             format!("The data of {volume} has no copy off the cluster's machines"),
             format!("it is at risk on {target}, because its snapshots are only on the servers"),

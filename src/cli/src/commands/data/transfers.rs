@@ -206,14 +206,21 @@ async fn fitting_release(selected: &Selected, transfer: &DataTransferView) -> Op
     // The restore is done, so a failure to read this must not fail the command.
     let deployments = choose::deployments(&selected.client, Some(application)).await;
     let mut deployments = deployments.unwrap_or_default().into_iter().map(|answer| answer.view);
-    let running = deployments.find(|it| it.environment == *environment).and_then(|it| it.stable);
+    let deployment = deployments.find(|it| it.environment == *environment);
+    let mut quarantined = deployment.iter().flat_map(|it| &it.quarantined);
+    let first = if quarantined.any(|it| it.release == *fitting) {
+        format!("`swell env unquarantine {environment} {fitting}` and ")
+    } else {
+        String::new()
+    };
+    let running = deployment.and_then(|it| it.stable);
     if running.as_ref() == Some(fitting) {
         return None;
     }
     let runs = running.map(|release| format!(", and {release} runs")).unwrap_or_default();
     Some(format!(
-        "{fitting} fits this data{runs}; return to it with `swell rollback {application} -e \
-         {environment} --to {fitting}`\n"
+        "{fitting} fits this data{runs}; return to it with {first}`swell rollback {application} \
+         -e {environment} --to {fitting}`\n"
     ))
 }
 

@@ -148,6 +148,7 @@ fn parser_and_schema_know_the_same_keys() {
         ("[test]", "Test"),
         ("[package]", "Package"),
         ("[service.a]", "Service"),
+        ("[service.a]\ndata = ['rows']\n[service.a.backup]", "Backup"),
         ("[service.a.limits]", "Limits"),
         ("[service.a.health]", "Health"),
         ("[service.a.stop]", "Stop"),

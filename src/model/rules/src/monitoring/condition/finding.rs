@@ -134,12 +134,21 @@ pub enum Cause {
 /// What is wrong with the snapshots of a volume.
 #[derive(Debug, Clone)]
 pub enum DataProblem {
-    Damaged { snapshot: u64, why: String },
+    Damaged {
+        snapshot: u64,
+        why: String,
+    },
     Failed(Failure),
-    Overdue { newest: Option<Timestamp> },
+    Overdue {
+        newest: Option<Timestamp>,
+    },
     WalBroken(Failure),
-    NotCopied { safe_until: Option<Timestamp> },
+    NotCopied {
+        safe_until: Option<Timestamp>,
+    },
     NoDestination,
+    /// The destination is a directory on a server's own disk.
+    DestinationOnServer,
 }
 
 /// A condition that holds now. The fields are those of [`Condition`].

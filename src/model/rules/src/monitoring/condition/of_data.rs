@@ -17,7 +17,7 @@ const COPIED_WITHIN: Millis = Millis::from_secs(3600);
 
 /// The conditions of all volumes at the wall-clock time `now`.
 pub(super) fn find<T: ReadTables>(tables: &T, now: Timestamp) -> Result<Vec<Finding>, TablesError> {
-    let has_destination = Destination::load(tables)?.is_some();
+    let destination = Destination::load(tables)?;
     let mut found = Vec::new();
     for volume in tables.scan::<Volume>(&Scan::all(), SCAN_RECORDS_MAX)? {
         if volume.is_orphaned {
@@ -27,7 +27,7 @@ pub(super) fn find<T: ReadTables>(tables: &T, now: Timestamp) -> Result<Vec<Find
         if volume.is_in_use && !volume.is_exempt {
             problems.extend(missed_snapshot(tables, &volume, now)?);
             problems.extend(volume.wal_failure.clone().map(DataProblem::WalBroken));
-            problems.extend(missing_copy(&volume, has_destination, now));
+            problems.extend(missing_copy(&volume, destination.as_ref(), now));
         }
         for problem in problems {
             found.push(finding(&volume, volume.name(tables)?, problem));
@@ -63,10 +63,12 @@ fn missed_snapshot<T: ReadTables>(
     Ok(is_overdue(tables, &deployment, volume, now)?.then_some(DataProblem::Overdue { newest }))
 }
 
-fn missing_copy(volume: &Volume, has_destination: bool, now: Timestamp) -> Option<DataProblem> {
-    if !has_destination {
-        return Some(DataProblem::NoDestination);
-    }
+fn missing_copy(
+    volume: &Volume,
+    destination: Option<&Destination>,
+    now: Timestamp,
+) -> Option<DataProblem> {
+    let Some(destination) = destination else { return Some(DataProblem::NoDestination) };
     let safe_until = volume.safe_until();
     let is_late = |moment: Timestamp| {
         safe_until.is_none_or(|safe| safe < moment)
@@ -76,7 +78,10 @@ fn missing_copy(volume: &Volume, has_destination: bool, now: Timestamp) -> Optio
         .own()
         .any(|it| it.safe_until.is_some_and(|safe| it.until().since(safe) > COPIED_WITHIN));
     let lags = volume.own().any(|snapshot| is_late(snapshot.at)) || wal_lags;
-    lags.then_some(DataProblem::NotCopied { safe_until })
+    if lags {
+        return Some(DataProblem::NotCopied { safe_until });
+    }
+    destination.is_on_server.then_some(DataProblem::DestinationOnServer)
 }
 
 fn finding(volume: &Volume, name: VolumeName, problem: DataProblem) -> Finding {
@@ -94,7 +99,7 @@ fn finding(volume: &Volume, name: VolumeName, problem: DataProblem) -> Finding {
         DataProblem::NotCopied { .. } => {
             (ConditionKind::DataNotCopied, vec![DataRemedy::ShowDestination.into()])
         }
-        DataProblem::NoDestination => {
+        DataProblem::NoDestination | DataProblem::DestinationOnServer => {
             (ConditionKind::NoDestination, vec![DataRemedy::SetDestination.into()])
         }
     };

@@ -37,9 +37,11 @@ impl ConditionTracker {
     pub fn step(
         &mut self,
         recorded: &[RecordedCondition],
-        found: Vec<Condition>,
+        mut found: Vec<Condition>,
         now: Millis,
     ) -> Option<ClusterAction> {
+        // A notice is listed, and notifies nobody.
+        found.retain(|condition| condition.kind.is_failure());
         let ended = self.ended(recorded, &found, now);
         let present = self.lasting(recorded, found, now);
 

@@ -29,6 +29,7 @@ use super::{
     jobs::{self, check_ready, event, failure, is_gone},
     plan::{self, home_named, plan_restore},
     reports::{self, Extension},
+    retention::{REQUESTS_MAX, has_most_requests},
     transfer,
 };
 use crate::context::{Context, invalid};
@@ -129,6 +130,10 @@ fn take_snapshot<T: Tables>(
     check_ready(context.tables, &volume.home)?;
     if !volume.is_free() {
         return Err(DataRejection::Busy(volume.name(context.tables)?).into());
+    }
+    if has_most_requests(volume, context.at) {
+        let why = format!("a volume can have {REQUESTS_MAX} requested snapshots from one day");
+        return Err(invalid("request", why + "; remove one with `swell data rm`, or wait"));
     }
     let work = Work::Snapshot { cause: Cause::Request, is_stopped: false };
     jobs::begin(context, volume, volume.home.index, work)?;
@@ -293,6 +298,9 @@ fn adopt<T: Tables>(context: &mut Context<'_, T>, copy: &Volume) -> Result<(), R
     }
     snapshots.sort_by_key(|snapshot| snapshot.number);
     volume.snapshots = snapshots;
+    if !has_own && copy.open_transfer().is_none() {
+        volume.transfer.clone_from(&copy.transfer);
+    }
     volume.last_number = volume.last_number.max(copy.last_number + NUMBERS_SKIPPED);
     if !has_own {
         volume.since_number = volume.last_number;

@@ -23,6 +23,7 @@ use swell_values::{
 
 use super::{
     jobs::{is_ready, release_of},
+    retention::unsaved_restore,
     volumes::{recorded_release, volumes_for},
 };
 
@@ -49,6 +50,8 @@ pub struct RestorePlan {
     pub secrets: BTreeMap<SecretId, u32>,
     /// The secrets that cannot, because those versions were revoked.
     pub revoked_secrets: Vec<SecretId>,
+    /// The secrets that have changed since, and that no rule brings into line with the data.
+    pub newer_secrets: Vec<SecretId>,
 }
 
 /// A moment that a volume can return to.
@@ -91,7 +94,8 @@ pub fn plan_restore<T: ReadTables>(
         saves_present,
         to: request.to.as_ref().map_or(Ok(volume.home.clone()), |to| home_named(tables, to))?,
         from: volume.home.clone(),
-        application: application_at(&owner, &point),
+        application: application_at(&owner, &point, undone_migrations.first()),
+        newer_secrets: newer_secrets(tables, &volume, &owner, point.at)?,
         running: recorded_release(&owner).cloned(),
         undone_migrations,
         secrets,
@@ -119,6 +123,14 @@ fn point_of<'v, T: ReadTables>(
     is_live: bool,
     now: Timestamp,
 ) -> Result<Option<Point<'v>>, RuleError> {
+    // Until the restored data has a snapshot, the newest one is of the data that was given up.
+    if let Some(restore) = unsaved_restore(volume)
+        && (moment == Moment::Newest || matches!(moment, Moment::At(at) if at >= restore.since))
+        && let Some(((number, until), at)) = restore.source.zip(restore.moment)
+        && let Some(snapshot) = volume.snapshot(number)
+    {
+        return Ok(Some(Point { snapshot, until, at }));
+    }
     Ok(match moment {
         Moment::Newest => volume.own().max_by_key(|snapshot| snapshot.until()).map(end_of),
         Moment::At(at) if at > now => return Err(DataRejection::Future.into()),
@@ -172,13 +184,64 @@ fn point_before<'v, T: ReadTables>(
     Ok(own.and_then(|head| point_at(volume, head.started_at?, is_live)))
 }
 
-fn application_at(owner: &Deployment, point: &Point<'_>) -> Option<ReleaseId> {
+/// The release that ran at `point`, unless the data lacks its migration or an earlier one.
+fn application_at(
+    owner: &Deployment,
+    point: &Point<'_>,
+    first_undone: Option<&Migration>,
+) -> Option<ReleaseId> {
+    let mut deployed = owner.history.iter().filter(|past| past.end == RolloutState::Deployed);
     let since_snapshot = point.snapshot.at..point.at;
-    let deployed = owner
-        .history
-        .iter()
-        .find(|past| past.end == RolloutState::Deployed && since_snapshot.contains(&past.at));
-    deployed.map(|past| past.release.clone()).or_else(|| point.snapshot.application.clone())
+    let later = deployed.clone().find(|past| since_snapshot.contains(&past.at));
+    let ran = later.map(|past| &past.release).or(point.snapshot.application.as_ref())?;
+    match first_undone {
+        Some(undone) if undone.release <= *ran => {
+            deployed.find(|past| past.release < undone.release).map(|past| past.release.clone())
+        }
+        _ => Some(ran.clone()),
+    }
+}
+
+/// The application's secrets that have changed since `at`. One of them may be the password of a
+/// further role in the database, which no rule can know.
+fn newer_secrets<T: ReadTables>(
+    tables: &T,
+    volume: &Volume,
+    owner: &Deployment,
+    at: Timestamp,
+) -> Result<Vec<SecretId>, TablesError> {
+    let pins_of = |deployment: &Deployment| -> Result<_, TablesError> {
+        let Some(release) = recorded_release(deployment) else { return Ok(BTreeMap::new()) };
+        let mut pins = ReleaseSecrets::load(tables, release)?.pins;
+        Ok(pins.remove(&deployment.environment).unwrap_or_default())
+    };
+    let shared = pins_of(&Deployment::load(tables, &volume.deployment)?)?;
+    let role = release_of(tables, volume).ok().and_then(|(release, _)| {
+        let service = release.file.service.get(&volume.service)?;
+        let mut variables = service.secrets.iter();
+        let (_, used) = variables.find(|(name, _)| name.starts_with("POSTGRES_PASSWORD"))?;
+        Some(used.name().to_owned())
+    });
+    // PostgreSQL's own role gets the current password. Other accessories get their former secrets.
+    let follows = |id: &SecretId| {
+        if volume.is_postgres() {
+            role.as_deref() == Some(id.name.as_str())
+        } else {
+            shared.contains_key(id)
+        }
+    };
+    let mut names = pins_of(owner)?;
+    names.retain(|id, _| !follows(id));
+
+    let mut newer = Vec::new();
+    for (id, number) in names {
+        let secret: Option<Secret> = tables.get(&Secret::key_of(&id))?;
+        let mut versions = secret.iter().flat_map(|it| &it.entries).flat_map(Entry::usable);
+        if versions.any(|it| it.number == number && it.created_at > at && it.contains.is_empty()) {
+            newer.push(id);
+        }
+    }
+    Ok(newer)
 }
 
 /// Whether the data of `snapshot`, brought forward to `at`, lacks the effects of `migration`.

@@ -234,7 +234,7 @@ fn two_months_of_snapshots_leave_seven_daily_and_four_weekly_ones() {
     let ages = Vec::from_iter(ages);
     assert_eq!(ages[..7], [0, 1, 2, 3, 4, 5, 6]);
     assert!((9..=10).contains(&ages.len()), "{ages:?}");
-    assert!((15..=21).contains(ages.last().unwrap()), "{ages:?}");
+    assert!((21..=27).contains(ages.last().unwrap()), "{ages:?}");
 }
 
 #[test]
@@ -443,6 +443,32 @@ fn snapshot_that_a_jumping_clock_has_dated_ahead_does_not_end_the_schedule() {
     let mut volume = site.volume();
     volume.snapshots[0].at.0 += 1000 * HOUR;
     site.world.put(&volume);
-    site.converge();
+    site.wait(25 * HOUR);
     assert!(site.work().is_some());
+}
+
+#[test]
+fn flood_of_requests_pushes_out_no_snapshot() {
+    let mut site = Site::with_snapshot(Method::Frozen);
+    let request = DataAction::TakeSnapshot { volume: site.volume().volume_key() };
+    for _ in 0..retention::REQUESTS_MAX {
+        site.world.ok(request.clone());
+        site.store(Method::Frozen);
+    }
+    assert_eq!(site.world.refused(request), "invalid");
+    assert_eq!(site.volume().snapshots.len(), retention::REQUESTS_MAX + 1);
+}
+
+#[test]
+fn newest_data_just_after_a_restore_is_not_the_data_that_was_given_up() {
+    let mut site = Site::with_snapshot(Method::Frozen);
+    let restored = site.volume().snapshots[0].number;
+    site.wait(1000);
+    site.world.ok(DataAction::Restore(site.restoring(Moment::Snapshot(restored), None)));
+    site.run_to(Stage::Done);
+    let newest = site.restoring(Moment::Newest, None);
+    assert_eq!(
+        plan_restore(&site.world.tables, &newest, site.world.now).unwrap().snapshot,
+        restored
+    );
 }

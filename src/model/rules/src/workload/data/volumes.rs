@@ -212,7 +212,7 @@ pub(crate) fn relocate<T: Tables>(
         }
         tables.delete::<Volume>(&volume.key())?;
         match place.and_then(|owner| beside(&owner, &volume.deployment)) {
-            Some(deployment) => volume.deployment = deployment,
+            Some(deployment) => rename(&mut volume, deployment),
             None => volume.is_orphaned = true,
         }
         volume.is_in_use = false;
@@ -223,6 +223,21 @@ pub(crate) fn relocate<T: Tables>(
         }
     }
     Ok(())
+}
+
+/// Releases and secrets follow the name of their pipeline, and so must what names them.
+fn rename(volume: &mut Volume, to: DeploymentId) {
+    let owner = to.pipeline.owner();
+    for snapshot in &mut volume.snapshots {
+        snapshot.release.iter_mut().for_each(|release| release.pipeline = to.pipeline.clone());
+        snapshot.application.iter_mut().for_each(|release| release.pipeline = owner.clone());
+        for (mut id, version) in std::mem::take(&mut snapshot.secrets) {
+            id.pipeline = id.pipeline.and(Some(owner.clone()));
+            snapshot.secrets.insert(id, version);
+        }
+    }
+    volume.transfer = None;
+    volume.deployment = to;
 }
 
 /// The deployment that is to `owner` what `former` is to its own application.
