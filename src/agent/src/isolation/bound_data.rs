@@ -78,6 +78,8 @@ struct Directory {
     used: Option<Use>,
     /// Whether what is there now was used before, under any binding.
     is_familiar: bool,
+    /// Whether what is there now was last used under another name of the deployment.
+    is_inherited: bool,
     found: Option<Found>,
 }
 
@@ -109,8 +111,8 @@ impl BoundData {
 
     /// Refuses if a directory that must hold data is missing. Changes nothing.
     pub fn check_present(&self, wanted: &Wanted<'_>) -> Result<(), Refusal> {
-        let known = self.lock().get(wanted.deployment).cloned();
-        let directories = inspect(wanted, known.as_ref())?;
+        let known = self.lock().clone();
+        let directories = inspect(wanted, &known)?;
         for missing in directories.iter().filter(|directory| directory.found.is_none()) {
             check(wanted, missing, &directories)?;
         }
@@ -166,7 +168,7 @@ impl BoundData {
     fn checked(&self, wanted: &Wanted<'_>) -> Result<Vec<Directory>, Refusal> {
         // A disk that hangs must not hold the lock, which the other deployments need too.
         let known = self.lock().clone();
-        let directories = inspect(wanted, known.get(wanted.deployment))?;
+        let directories = inspect(wanted, &known)?;
         for directory in &directories {
             check_not_shared(wanted.deployment, &directory.path, &known)?;
             check(wanted, directory, &directories)?;
@@ -240,7 +242,7 @@ fn check(wanted: &Wanted<'_>, directory: &Directory, all: &[Directory]) -> Resul
     let is_all_empty = all.iter().all(Directory::is_empty);
     let is_another = match directory.used {
         Some(used) => used.identity != Some(found.identity) || is_foreign(found.owner),
-        None => !directory.is_familiar && is_all_empty,
+        None => !directory.is_familiar && !directory.is_inherited && is_all_empty,
     };
     if must_exist && directory.is_empty() && is_another {
         return Err(lost("is empty, and is not the one that held the data"));
@@ -326,12 +328,32 @@ fn has_used(uses: &[Use], identity: Identity) -> bool {
     uses.iter().any(|used| used.identity == Some(identity))
 }
 
+/// Whether the directory at `path` is one that another deployment has last used. A rename changes
+/// the deployment and the beginning of the path, but neither its end nor the directory's identity.
+/// Earlier uses do not count, because one of them may be the mount point below the data's disk.
+fn is_inherited(
+    id: &DeploymentId,
+    path: &Path,
+    identity: Identity,
+    known: &BTreeMap<DeploymentId, Uses>,
+) -> bool {
+    let others = known.iter().filter(|(other, _)| *other != id);
+    others.flat_map(|(_, directories)| directories).any(|(theirs, uses)| {
+        theirs.file_name() == path.file_name()
+            && uses.last().is_some_and(|used| used.identity == Some(identity))
+    })
+}
+
 /// Looks at the wanted directories. Parents come first.
-fn inspect(wanted: &Wanted<'_>, known: Option<&Uses>) -> Result<Vec<Directory>, Refusal> {
+fn inspect(
+    wanted: &Wanted<'_>,
+    known: &BTreeMap<DeploymentId, Uses>,
+) -> Result<Vec<Directory>, Refusal> {
+    let id = wanted.deployment;
     let mut directories = Vec::new();
     for entry in wanted.entries {
         let path = path_of(wanted.root, entry);
-        let uses = known.and_then(|known| known.get(&path)).map_or(&[][..], Vec::as_slice);
+        let uses = known.get(id).and_then(|own| own.get(&path)).map_or(&[][..], Vec::as_slice);
         let found = find(&path).map_err(|error| {
             let reason = format!("failed to read the data directory {}: {error}", path.display());
             Refusal::new(reason, "check the directory named in the service's `data`")
@@ -340,6 +362,9 @@ fn inspect(wanted: &Wanted<'_>, known: Option<&Uses>) -> Result<Vec<Directory>, 
             is_expected: wanted.data.existing.contains(entry),
             used: uses.iter().find(|used| used.binding == wanted.data.binding).copied(),
             is_familiar: found.as_ref().is_some_and(|found| has_used(uses, found.identity)),
+            is_inherited: found
+                .as_ref()
+                .is_some_and(|it| is_inherited(id, &path, it.identity, known)),
             found,
             path,
         });
@@ -454,6 +479,38 @@ mod tests {
         fs::rename(&former, &root).unwrap();
         bound.check_present(&wanted).unwrap();
         bound.open(&wanted).unwrap();
+    }
+
+    #[test]
+    fn empty_directory_follows_a_rename_but_another_in_its_place_does_not() {
+        let agent = tempfile::tempdir().unwrap();
+        let path = |name: &str| agent.path().join(name);
+        let bound = BoundData::load(agent.path()).unwrap();
+        let open = |pipeline: &str, data: &DesiredData| {
+            bound.open(&Wanted {
+                deployment: &format!("{pipeline}/production").parse().unwrap(),
+                root: &path(pipeline),
+                entries: &["db".to_owned()],
+                data,
+                owner: None,
+                arguments: pipeline,
+                target: "web-1",
+            })
+        };
+        open("shop", &binding(1)).unwrap();
+        let renamed = DesiredData { existing: ["db".to_owned()].into(), ..binding(1) };
+
+        // Times of creation are coarse, so two directories can have the same.
+        fs::create_dir_all(path("store/db")).unwrap();
+        while identity_at(&path("store/db")) == identity_at(&path("shop/db")) {
+            fs::remove_dir(path("store/db")).unwrap();
+            fs::create_dir(path("store/db")).unwrap();
+        }
+        assert!(open("store", &renamed).unwrap_err().reason.contains("is empty"));
+
+        fs::remove_dir_all(path("store")).unwrap();
+        fs::rename(path("shop"), path("store")).unwrap();
+        open("store", &renamed).unwrap();
     }
 
     #[test]
