@@ -12,6 +12,7 @@
 //! the place of another. Each is written only after all that it names.
 
 use std::{
+    collections::BTreeSet,
     io::{self, ErrorKind, Read as _, Write as _},
     sync::Arc,
 };
@@ -37,7 +38,7 @@ const GENERATIONS: &str = "generations";
 const SEALED_BYTES_MAX: usize = 16 << 20;
 const WRAPPED_KEY_BYTES_MAX: usize = 64 << 10;
 
-/// Says when a generation was written.
+/// Says when a generation was written, and which catalogs it must have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     pub began_at: Timestamp,
@@ -47,6 +48,9 @@ pub(super) struct Head {
     pub ancestors: Vec<u64>,
     /// Whether it has had everything at some time, so that it needs no ancestor.
     pub is_complete: bool,
+    /// The volumes whose catalogs are there, so that the loss of one is noticed.
+    #[serde(default)]
+    pub catalogs: BTreeSet<VolumeId>,
 }
 
 /// One backup of the cluster. Its streams are encrypted with [`Generation::backup_key`].

@@ -145,7 +145,17 @@ impl Remains {
         let mut catalogs: BTreeMap<VolumeId, Volume> = BTreeMap::new();
         for number in [&own.number].into_iter().chain(ancestors) {
             let generation = own.beside(*number);
-            for id in generation.volumes()? {
+            // An ancestor may have been pruned. But this generation must have its head, or the loss
+            // of a catalog could be hidden by removing that too.
+            let head = if *number == own.number {
+                self.unless_skipped("the list of the volumes", generation.head())?
+            } else {
+                if_intact(generation.head())?
+            };
+            let Head { catalogs: mut listed, is_complete, .. } = head.unwrap_or_default();
+            listed.extend(generation.volumes()?);
+
+            for id in listed {
                 let what = format!("the catalog of volume {id}");
                 let Some(found) = self.unless_skipped(&what, generation.catalog(id))? else {
                     continue;
@@ -156,7 +166,7 @@ impl Remains {
                 merged.snapshots.sort_by_key(|snapshot| snapshot.number);
                 merged.snapshots.dedup_by_key(|snapshot| snapshot.number);
             }
-            if if_intact(generation.head())?.is_some_and(|head| head.is_complete) {
+            if is_complete {
                 break;
             }
         }

@@ -200,11 +200,12 @@ impl Session {
 
         let now = tenure.backups.node.now();
         let first = Head { began_at: now, ancestors: lineage.ancestors.clone(), ..Head::default() };
-        let head = Head { alive_at: now, ..if_intact(own.head())?.unwrap_or(first) };
+        let mut head = Head { alive_at: now, ..if_intact(own.head())?.unwrap_or(first) };
+        head.catalogs.extend(own.volumes()?);
         own.write_head(&head)?;
 
         let mut volumes = BTreeMap::new();
-        for id in own.volumes()? {
+        for id in head.catalogs.iter().copied() {
             let catalog = if_intact(own.catalog(id))?;
             volumes
                 .insert(id, Copied { is_doubted: catalog.is_none(), catalog, arrived: Vec::new() });
@@ -246,9 +247,27 @@ impl Session {
         Ok(())
     }
 
-    /// Renews the head, which also shows that an idle cluster still reaches its destination. If
-    /// somebody else has changed the generation, nothing that is known about it holds any more.
+    /// Renews the head, which also shows that an idle cluster still reaches its destination.
     pub fn renew_head(&self, is_complete: bool) -> io::Result<()> {
+        self.change_head(|head| head.is_complete |= is_complete)
+    }
+
+    /// Makes the head say whether `volume` has a catalog.
+    pub fn list_catalog(&self, volume: VolumeId, is_there: bool) -> io::Result<()> {
+        if self.head.lock().catalogs.contains(&volume) == is_there {
+            return Ok(());
+        }
+        self.change_head(|head| {
+            if is_there {
+                head.catalogs.insert(volume);
+            } else {
+                head.catalogs.remove(&volume);
+            }
+        })
+    }
+
+    /// If somebody else has changed the generation, nothing that is known about it holds any more.
+    fn change_head(&self, change: impl FnOnce(&mut Head)) -> io::Result<()> {
         let own = &self.lineage.own;
         let mut head = self.head.lock();
         own.place.check_marker(Some(&own.seal_key))?;
@@ -258,8 +277,8 @@ impl Session {
         self.tenure.check()?;
 
         let alive_at = self.tenure.backups.node.now();
-        let renewed =
-            Head { alive_at, is_complete: head.is_complete || is_complete, ..head.clone() };
+        let mut renewed = Head { alive_at, ..head.clone() };
+        change(&mut renewed);
         own.write_head(&renewed)?;
         self.is_complete.store(renewed.is_complete, Ordering::Relaxed);
         *head = renewed;

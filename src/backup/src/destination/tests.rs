@@ -433,6 +433,29 @@ fn bucket_that_refuses_the_credentials_is_not_taken_for_an_empty_one() {
 }
 
 #[test]
+fn deleted_catalog_is_noticed_unless_the_cluster_has_removed_it() {
+    with_world(false, |world| {
+        world.record(&[&world.snapshot(1, "rows")]);
+        let session = world.session();
+        world.copy(&session);
+        let own = &session.lineage.own;
+        let spoiled = || match world.extracted_rows(None, false) {
+            Err(BackupError::Spoiled { what, .. }) => what,
+            other => panic!("{other:?}"),
+        };
+
+        own.write_catalog(ID, None).unwrap();
+        assert_eq!(spoiled(), format!("the catalog of volume {ID}"));
+
+        volumes::write_catalog(&world.session(), ID, None).unwrap();
+        assert!(matches!(world.extracted_rows(None, false), Err(BackupError::NoSnapshot)));
+
+        own.place.remove(&own.path("head")).unwrap();
+        assert_eq!(spoiled(), "the list of the volumes");
+    });
+}
+
+#[test]
 fn changed_destination_has_no_safe_copy() {
     with_world(false, |world| {
         world.record(&[&world.snapshot(1, "rows")]);

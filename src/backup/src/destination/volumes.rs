@@ -162,7 +162,12 @@ pub(super) fn write_catalog(
 
     if catalog != copied.catalog || copied.is_doubted {
         session.tenure.check()?;
+        // The head never lists a catalog that is not there, wherever this is interrupted.
+        if catalog.is_none() {
+            session.list_catalog(id, false)?;
+        }
         session.lineage.own.write_catalog(id, catalog.as_ref())?;
+        session.list_catalog(id, catalog.is_some())?;
     }
     remember(session, id, &copied, catalog.clone());
 
