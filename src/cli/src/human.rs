@@ -56,6 +56,18 @@ pub fn date_time(at_ms: u64, zone: &TimeZone) -> String {
     moment.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
+/// The day and time, followed by the offset of `zone`: `2026-05-01 14:03:59 +02:00`.
+pub fn zoned_date_time(at_ms: u64, zone: &TimeZone) -> String {
+    format!("{} {}", date_time(at_ms, zone), offset(at_ms, zone))
+}
+
+/// How far `zone` is from UTC at a time: `+02:00`, or `UTC`.
+pub fn offset(at_ms: u64, zone: &TimeZone) -> String {
+    let moment = Moment::from_millisecond(at_ms as i64).unwrap_or_default();
+    let offset = moment.to_zoned_datetime(zone.clone()).strftime("%:z").to_string();
+    if offset == "+00:00" { "UTC".to_owned() } else { offset }
+}
+
 /// A size: `1.2MiB`.
 pub fn bytes(count: u64) -> String {
     ByteSize(count).to_string()

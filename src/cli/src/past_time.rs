@@ -21,7 +21,7 @@ pub enum PastTime {
     Clock(Time),
     /// `2027-01-01 02:14`, in local time. A date alone means midnight at its start.
     Local(DateTime),
-    /// RFC 3339, such as `2027-01-01T02:14:00Z`.
+    /// RFC 3339, such as `2027-01-01T02:14:00Z`, or `2027-01-01 02:14:00.123 UTC`.
     Exact(Timestamp),
 }
 
@@ -36,11 +36,24 @@ impl FromStr for PastTime {
         parsed
             .or_else(|| clock().map(Self::Clock).ok())
             .or_else(|| text.parse().map(Self::Exact).ok())
+            .or_else(|| with_zone(text).map(Self::Exact))
             .or_else(|| text.parse().map(Self::Local).ok())
             .ok_or_else(|| {
-                "write a time such as 02:14, '2027-01-01 02:14' or 2027-01-01T02:14:00Z, or an age such as 2h".to_owned()
+                "write a time such as 02:14, '2027-01-01 02:14', '2027-01-01 02:14:00 UTC' or 2027-01-01T02:14:00Z, or an age such as 2h".to_owned()
             })
     }
+}
+
+/// Parses a time whose last word is its zone, as in the logs of PostgreSQL. Other abbreviations
+/// than these are refused, because several zones share them.
+fn with_zone(text: &str) -> Option<Timestamp> {
+    let (time, zone) = text.rsplit_once(' ')?;
+    let offset = match zone {
+        "UTC" | "GMT" => "Z",
+        _ if zone.starts_with(['+', '-']) => zone,
+        _ => return None,
+    };
+    format!("{time}{offset}").parse().ok()
 }
 
 impl PastTime {
@@ -92,6 +105,8 @@ mod tests {
             ("2026-12-24", "2026-12-24 00:00:00"),
             ("2026-12-24T18:30:00Z", "2026-12-24 20:30:00"),
             ("2026-12-24T18:30:00-01:00", "2026-12-24 21:30:00"),
+            ("2026-12-24 18:30:20.123 UTC", "2026-12-24 20:30:20"),
+            ("2026-12-24 18:30:20.123 -03", "2026-12-24 23:30:20"),
             ("1h30m", "2027-01-02 08:30:00"),
             ("99999d", "1970-01-01 02:00:00"),
         ];
@@ -100,6 +115,13 @@ mod tests {
             let at = typed.parse::<PastTime>().unwrap().resolve(now, &zone).unwrap();
             assert_eq!(human::date_time(at, &zone), meant, "{typed}");
         }
+    }
+
+    #[test]
+    fn time_of_a_plan_means_the_same_in_any_zone() {
+        let shown = human::zoned_date_time(9000, &TimeZone::fixed(jiff::tz::offset(2)));
+        assert_eq!(shown, "1970-01-01 02:00:09 +02:00");
+        assert_eq!(shown.parse::<PastTime>().unwrap().resolve(0, &TimeZone::UTC).unwrap(), 9000);
     }
 
     #[test]
@@ -112,7 +134,7 @@ mod tests {
 
     #[test]
     fn other_text_is_refused_with_what_to_write() {
-        for wrong in ["", "2", "0214", "25:00", "yesterday", "2027-02-30"] {
+        for wrong in ["", "2", "0214", "25:00", "yesterday", "2027-02-30", "2027-01-01 02:14 IST"] {
             assert!(
                 wrong.parse::<PastTime>().unwrap_err().starts_with("write a time such as 02:14"),
                 "{wrong}"

@@ -95,6 +95,7 @@ async fn show_lists_the_range_of_the_wal_and_the_restore_points() {
     service      db of shop+db in production
     directories  /var/lib/db
     target       web-1
+    time zone    UTC
     safe copy    none
     trouble      the WAL is not saved
 
@@ -138,7 +139,7 @@ async fn restore_is_followed_through_a_change_of_leader_and_says_how_to_go_on() 
     let stages = Vec::from_iter(said.err.lines().filter(|line| line.starts_with("now ")));
     assert_eq!(stages, ["now fetching", "now installing"]);
     insta::assert_snapshot!(said.out, @r"
-    restored the data of shop+db in production as of 2027-01-01 00:00:00 on web-2; the downtime was 1h
+    restored the data of shop+db in production as of 2027-01-01 00:00:00 UTC on web-2; the downtime was 1h
     snapshot 8 keeps the data that was replaced; bring it back with `swell data restore shop+db -e production --undo`
     shop@11 fits this data, and shop@12 runs; return to it with `swell rollback shop -e production --to shop@11`
     ");
@@ -272,6 +273,18 @@ async fn volume_in_use_goes_before_an_orphan_of_the_same_name() {
     assert_eq!(server.seen().last().unwrap().path, VOLUME);
     typed(&server.addr, &["data", "show", "shop+db", "--volume", "0000000000000001"]).run().await;
     assert!(server.seen().last().unwrap().path.ends_with("/0000000000000001"));
+}
+
+#[tokio::test]
+async fn restore_that_finds_no_snapshot_names_the_volume_that_is_no_longer_in_use() {
+    let former = volume(json!({ "id": "0000000000000001", "in_use": false }));
+    let server = Fake::start(move |seen| match seen.path.as_str() {
+        "/v1/volumes" => Reply::Json(200, json!({ "items": [former, volume(json!({}))] })),
+        _ => Reply::Json(404, json!({ "status": 404, "code": "no_snapshot", "detail": "none" })),
+    })
+    .await;
+    let said = typed(&server.addr, &["data", "restore", "shop+db", "--at", "2h"]).run().await;
+    assert!(said.err.contains("add `--volume 0000000000000001`"), "{said:?}");
 }
 
 #[tokio::test]

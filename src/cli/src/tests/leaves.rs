@@ -138,6 +138,13 @@ pub fn fine(seen: &Seen) -> Reply {
         (_, ["v1", "rollouts", _, "review"]) => json!({ "release": { "id": "shop@12" } }),
         (_, ["v1", "accessory-rollouts"]) => rollout(),
         (_, ["v1", "pipelines", _, "accessories"]) => json!({ "items": [] }),
+        (_, ["v1", "password-changes"]) => json!({
+            "secret": "shop/db", "version": 2, "other_versions": [1], "containing": [],
+            "port": 5432, "wait_ms": 0,
+        }),
+        (_, ["v1", "password-changes", "confirm"]) => {
+            json!({ "pipeline": "shop", "environment": "production" })
+        }
         (_, ["v1", "rotations"]) => json!({ "rollout": rollout(), "queued": false }),
         (_, ["v1", "rollouts" | "rollbacks" | "reconfigurations", ..]) => rollout(),
         (_, ["v1", "plans"]) => {
@@ -263,6 +270,7 @@ const RUNS: &[&[&str]] = &[
     &["data", "import", "shop+db", "@/built", "--yes"],
     &["data", "export", "shop+db", "@/new"],
     &["data", "rm", "shop+db", "--yes"],
+    &["data", "rotate-password", "shop+db"],
     &["data", "reset", "shop+db", "--to", "web-2"],
     &["data", "confirm", "shop+db", "--on", "web-2"],
     &["fleet", "label", "web-1", "role=db", "--remove", "rack"],

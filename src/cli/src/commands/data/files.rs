@@ -103,7 +103,7 @@ pub async fn export(context: &Context, args: ExportArgs) -> Result<Exit> {
     context.output.result(&value, || {
         let file = args.file.display();
         let size = human::bytes(size);
-        let at = human::date_time(at, &context.zone);
+        let at = human::zoned_date_time(at, &context.zone);
         format!("wrote {file} ({format}, {size}): snapshot {number}, taken {at}\n")
     })?;
     Ok(Exit::Done)

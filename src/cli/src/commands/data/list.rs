@@ -125,11 +125,13 @@ fn facts(context: &Context, volume: &VolumeView) -> String {
         let text = human::one_line(&in_progress(transfer), 2 * PHRASE_CHARS_MAX);
         format!("{text} (begun {began} by {})", transfer.by)
     });
+    let zone = &context.zone;
     let mut lines = vec![
         ("volume", volume.id.clone()),
         ("service", format!("{} of {} in {}", volume.service, volume.pipeline, volume.environment)),
         ("directories", volume.directories.join(", ")),
         ("target", volume.target.clone()),
+        ("time zone", zone.iana_name().map_or_else(|| human::offset(now, zone), str::to_owned)),
         ("safe copy", age(volume.safe_until, now)),
         ("note", standing(volume).unwrap_or_default()),
         ("taking", volume.taking.map(|number| format!("snapshot {number}")).unwrap_or_default()),

@@ -38,6 +38,8 @@ pub struct Selected {
     pub volume: VolumeView,
     /// The arguments with which another command names the same volume, also after it has moved.
     pub arguments: String,
+    /// The ids of the deployment's other volumes that are no longer in use.
+    pub unused: Vec<String>,
 }
 
 impl Selected {
@@ -49,9 +51,22 @@ impl Selected {
     /// The snapshot with this number in `full`, which is the volume with its snapshots.
     pub fn snapshot<'a>(&self, full: &'a VolumeView, number: u64) -> Result<&'a SnapshotView> {
         full.snapshots.iter().find(|snapshot| snapshot.number == number).ok_or_else(|| {
-            Failure::new(Exit::Usage, "not_found", format!("there is no snapshot {number}"))
-                .hint(format!("`swell data show {}` lists the snapshots", self.arguments))
+            let detail = format!("there is no snapshot {number}");
+            let hint = format!("`swell data show {}` lists the snapshots", self.arguments);
+            self.pointing_to_unused(Failure::new(Exit::Usage, "not_found", detail).hint(hint))
         })
+    }
+
+    /// Adds to the hint for a snapshot that was not found where else it may be.
+    pub fn pointing_to_unused(&self, failure: Failure) -> Failure {
+        if self.unused.is_empty() {
+            return failure;
+        }
+        let flags = self.unused.iter().take(NAMED_MAX).map(|id| format!("`--volume {id}`"));
+        let flags = Vec::from_iter(flags).join(" or ");
+        let usual = failure.hint_text().map(|hint| format!("{hint}; ")).unwrap_or_default();
+        failure
+            .hint(format!("{usual}for the snapshots of data that is no longer in use, add {flags}"))
     }
 }
 
@@ -69,9 +84,12 @@ impl VolumeArgs {
             fitting.retain(|volume| is_live(volume));
         }
         match fitting[..] {
-            [only] => {
-                Ok(Selected { client, arguments: arguments(only, &all), volume: only.clone() })
-            }
+            [only] => Ok(Selected {
+                client,
+                volume: only.clone(),
+                arguments: arguments(only, &all),
+                unused: unused_beside(only, &all),
+            }),
             [] => Err(self.none_fits(&all)),
             _ => {
                 let detail = format!("{} has {} volumes", self.pipeline, fitting.len());
@@ -103,6 +121,16 @@ impl VolumeArgs {
 
 fn is_live(volume: &VolumeView) -> bool {
     volume.in_use && !volume.orphaned
+}
+
+fn unused_beside(volume: &VolumeView, all: &[VolumeView]) -> Vec<String> {
+    let is_unused = |other: &&VolumeView| {
+        other.pipeline == volume.pipeline
+            && other.environment == volume.environment
+            && other.id != volume.id
+            && !is_live(other)
+    };
+    all.iter().filter(is_unused).map(|other| other.id.clone()).collect()
 }
 
 /// A hint that lists how to name each of `volumes`.

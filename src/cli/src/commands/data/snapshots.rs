@@ -95,7 +95,10 @@ fn what_is_left(context: &Context, volume: &VolumeView, removed: Option<u64>) ->
     let stays = |it: &&SnapshotView| it.damage.is_none() && removed.is_some_and(|n| n != it.number);
     match volume.snapshots.iter().filter(stays).map(SnapshotView::until).max() {
         Some(at) => {
-            format!("the newest data that remains is from {}", human::date_time(at, &context.zone))
+            format!(
+                "the newest data that remains is from {}",
+                human::zoned_date_time(at, &context.zone)
+            )
         }
         None => "no snapshot remains, so this data cannot be restored".to_owned(),
     }

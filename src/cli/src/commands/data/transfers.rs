@@ -132,14 +132,20 @@ async fn try_restore(
     selected: &Selected,
     request: &CreateRestore,
 ) -> Result<(Answer<TransferStartView>, String)> {
-    let tried = selected.client.send(api::create_restore(&selected.volume, request, &TRY)).await?;
+    let tried = selected.client.send(api::create_restore(&selected.volume, request, &TRY)).await;
+    let tried = tried.map_err(|error| match Failure::from(error) {
+        failure if failure.code() == "no_snapshot" => selected.pointing_to_unused(failure),
+        failure => failure,
+    })?;
     let moment = tried.view.plan.as_ref().map(|plan| plan.moment);
     let object = format!("{}{}", selected.name(), as_of(context, moment));
     Ok((tried, object))
 }
 
 fn as_of(context: &Context, moment: Option<u64>) -> String {
-    moment.map(|at| format!(" as of {}", human::date_time(at, &context.zone))).unwrap_or_default()
+    moment
+        .map(|at| format!(" as of {}", human::zoned_date_time(at, &context.zone)))
+        .unwrap_or_default()
 }
 
 fn consequences(tried: &TransferStartView) -> String {

@@ -102,7 +102,8 @@ pub async fn follow_transfer(
     begun: &DataTransferView,
 ) -> Result<DataTransferView> {
     let arguments = format!("{} -e {} --volume {}", volume.pipeline, volume.environment, volume.id);
-    let selected = Selected { client: client.clone(), volume: volume.clone(), arguments };
+    let selected =
+        Selected { client: client.clone(), volume: volume.clone(), arguments, unused: Vec::new() };
     Ok(transfer(context, &selected, begun, None).await?.view)
 }
 
