@@ -24,6 +24,7 @@ use crate::{
     input::Guards,
     limits::{
         attempt_uploads::{AttemptUploads, CacheUploads},
+        data_streams::DataStreams,
         quotas::{Quota, Quotas},
         request_classes::{Limits, RequestSlots},
     },
@@ -53,8 +54,6 @@ use swell_wire::interfaces::{LogSource, Proposal, Proposer, SessionSink};
 /// Maximum number of requests that read the archive concurrently; further ones queue. Each read may
 /// hold a few dozen MiB.
 const ARCHIVE_READS_MAX: usize = 4;
-/// Maximum number of concurrent imports and exports of data. Further ones are refused.
-const DATA_STREAMS_MAX: usize = 4;
 /// Maximum number of large webhook deliveries that are held in memory at the same time.
 const LARGE_DELIVERIES_MAX: usize = 2;
 /// Response header with the log index of the state that was read.
@@ -171,7 +170,7 @@ pub struct AppState {
     pub(super) summaries: Arc<Summaries>,
     pub(super) dashboard: DashboardFiles,
     pub(super) large_deliveries: Arc<Semaphore>,
-    pub(super) data_streams: Arc<Semaphore>,
+    pub(super) data_streams: DataStreams,
     pub(super) log_relay: Arc<LogRelay>,
     pub(super) pulls: Arc<Pulls>,
     /// Bounds how many requests read the archive at a time.
@@ -235,7 +234,7 @@ impl App {
             quotas,
             waits,
             large_deliveries: Arc::new(Semaphore::new(LARGE_DELIVERIES_MAX)),
-            data_streams: Arc::new(Semaphore::new(DATA_STREAMS_MAX)),
+            data_streams: DataStreams::default(),
             log_relay,
             archive_reads,
         }))

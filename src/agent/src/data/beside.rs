@@ -114,6 +114,7 @@ impl Beside {
             guarded: self.guarded.clone(),
             began: Instant::now(),
             timeout,
+            output_due: None,
         };
         for pipe in [&program.stdin, &program.stdout, &program.stderr].into_iter().flatten() {
             fcntl(pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(io::Error::from)?;
@@ -142,6 +143,8 @@ pub(super) struct Program {
     guarded: Vec<PathBuf>,
     began: Instant,
     timeout: Duration,
+    /// Since when output is awaited, and for how long.
+    output_due: Option<(Instant, Duration)>,
 }
 
 impl Program {
@@ -158,6 +161,11 @@ impl Program {
             input = &input[self.exchange(input)?..];
         }
         Ok(())
+    }
+
+    /// Makes it fail when `patience` has passed, unless this is called again before.
+    pub fn expect_output_within(&mut self, patience: Duration) {
+        self.output_due = Some((Instant::now(), patience));
     }
 
     pub fn close_input(&mut self) {
@@ -266,6 +274,11 @@ impl Program {
         }
         if self.began.elapsed() > self.timeout {
             return Err(self.failure(&format!("did not end within {:?}", self.timeout)));
+        }
+        if let Some((since, patience)) = self.output_due
+            && since.elapsed() > patience
+        {
+            return Err(self.failure(&format!("wrote nothing for {patience:?}")));
         }
         for folder in &self.guarded {
             check_space(folder, 1)?;

@@ -3,6 +3,7 @@
 //! on disk. Every job can be repeated after the agent was killed at any line.
 //!
 //! - `worker`: follows the orders of one volume
+//! - `lanes`: which jobs run at once
 //! - `jobs`: carries out a job, and cleans up after it
 //! - `snapshot`: takes a snapshot
 //! - `stage`: downloads a snapshot, and builds its directories
@@ -43,6 +44,7 @@ mod dump;
 mod error;
 mod install;
 mod jobs;
+mod lanes;
 mod mirror;
 mod pause;
 mod places;
@@ -66,8 +68,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use self::{
+    lanes::Lanes,
     places::{Places, VOLUMES},
-    worker::{Lanes, Worker},
+    worker::Worker,
 };
 use crate::{context::Context, state::data_folder::names_in};
 use swell_records::data::VolumeKey;

@@ -1,7 +1,9 @@
 //! The job that takes a snapshot, with the method that fits the volume.
 
 use std::{
+    cell::Cell,
     fs,
+    io::{self, Write},
     path::PathBuf,
     sync::mpsc::{RecvTimeoutError, sync_channel},
     time::{Duration, Instant},
@@ -62,7 +64,9 @@ pub(super) fn take(site: &Site) -> Result<JobReport, DataError> {
     let directories = present(site)?;
     if !site.instance()?.settings.settings.backup.command.is_empty() {
         let at = Instant::now();
-        return Ok(Stored::without_pause(dump::take(site)?, Method::Dump, at).report());
+        return Ok(
+            Stored::without_pause(dump::take(site, &directories)?, Method::Dump, at).report()
+        );
     }
 
     let stored = match postgres::find(site, &directories)? {
@@ -84,17 +88,15 @@ pub(super) fn take(site: &Site) -> Result<JobReport, DataError> {
 /// Takes a snapshot of data that nothing may use. That needs no copy.
 pub(super) fn take_stopped(site: &Site, cause: Cause) -> Result<JobReport, DataError> {
     let directories = match present(site) {
-        // A restore is the way out of a partial or stale copy, so that must not hold it up. Files
-        // that no snapshot has are set aside by the install.
-        Err(error) if cause == Cause::Restore => {
-            tracing::warn!(%error, "the data that a restore replaces is not fit for a snapshot");
-            return Ok(JobReport::NoData);
-        }
+        Err(error) if cause == Cause::Restore => return Ok(unfit(&error)),
         Err(_) if holds_no_files(&site.named_directories()) => return Ok(JobReport::NoData),
         directories => directories?,
     };
     let since = wait_until_unused(site, &directories)?;
-    let stream = store(site, &directories)?;
+    let stream = match store(site, &directories)? {
+        Err(error) if cause == Cause::Restore => return Ok(unfit(&error)),
+        stream => stream?,
+    };
     if site.context.data_use.has_started(&directories.paths(), since) {
         return Err(DataError::other(
             "an instance or a task started on the data while it was saved; try again when it has \
@@ -102,6 +104,13 @@ pub(super) fn take_stopped(site: &Site, cause: Cause) -> Result<JobReport, DataE
         ));
     }
     Ok(Stored::without_pause(stream, Method::Stopped, since).report())
+}
+
+/// A restore is the way out of a partial or stale copy, and of files that cannot be packed, so
+/// those must not hold it up. Files that no snapshot has are set aside by the install.
+fn unfit(error: &DataError) -> JobReport {
+    tracing::warn!(%error, "the data that a restore replaces is not fit for a snapshot");
+    JobReport::NoData
 }
 
 fn present(site: &Site) -> Result<Directories, DataError> {
@@ -119,7 +128,7 @@ fn present(site: &Site) -> Result<Directories, DataError> {
 fn holds_no_files(directories: &Directories) -> bool {
     directories.iter().all(|directory| match fs::read_dir(&directory.path) {
         Ok(mut all) => all.all(|one| one.is_ok_and(|one| one.file_name() == "lost+found")),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
     })
 }
 
@@ -134,7 +143,7 @@ fn copy_and_store(site: &Site, directories: &Directories) -> Result<Stored, Data
         crash::point("agent::data_copied");
         site.report(&JobReport::Copied)?;
         let method = if moment.pause.is_some() { Method::Frozen } else { Method::Stopped };
-        Ok(Stored { stream: store(site, &copies)?, method, moment, wal_start: None })
+        Ok(Stored { stream: store(site, &copies)??, method, moment, wal_start: None })
     });
     places.clear(Purpose::Copy)?;
     stored.map_err(|error| match error.kind {
@@ -196,18 +205,36 @@ fn copy(
     Ok((copies, moment))
 }
 
-/// Packs and uploads directories that nothing changes.
-fn store(site: &Site, directories: &Directories) -> Result<Stream, DataError> {
-    let mut writer = Writer::new(&site.key, &site.objects);
-    let mut packer = Packer::new(&mut writer, site.owners()?);
+/// Packs and uploads directories that nothing changes. The inner error is one that lies in the
+/// files themselves, and not in the servers or the network.
+fn store(site: &Site, directories: &Directories) -> Result<Result<Stream, DataError>, DataError> {
+    let has_failed = Cell::new(false);
+    let mut upload = Upload { to: Writer::new(&site.key, &site.objects), has_failed: &has_failed };
+    let mut packer = Packer::new(&mut upload, site.owners()?);
     for directory in directories.iter() {
-        packer.add(
-            &directory.name,
-            &directory.real,
-            Options { is_live: false, skip: &|_| false },
-        )?;
-        crash::point("agent::data_uploading");
+        let options = Options { is_live: false, skip: &|_| false };
+        match packer.add(&directory.name, &directory.real, options) {
+            Ok(()) => crash::point("agent::data_uploading"),
+            Err(error) if has_failed.get() => return Err(error.into()),
+            Err(error) => return Ok(Err(error.into())),
+        }
     }
     packer.finish()?;
-    Ok(writer.finish()?)
+    Ok(Ok(upload.to.finish()?))
+}
+
+/// Remembers whether writing to the servers has failed.
+struct Upload<'a> {
+    to: Writer<'a>,
+    has_failed: &'a Cell<bool>,
+}
+
+impl Write for Upload<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.to.write(bytes).inspect_err(|_| self.has_failed.set(true))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush().inspect_err(|_| self.has_failed.set(true))
+    }
 }

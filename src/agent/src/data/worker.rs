@@ -8,54 +8,30 @@ use std::{sync::Arc, time::Duration};
 
 use reqwest::StatusCode;
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::watch,
     task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    client::path_of, error::DataError, install, jobs, places::Places, postgres, site::Site,
+    client::path_of, error::DataError, install, jobs, lanes::Lanes, places::Places, postgres,
+    site::Site,
 };
 use crate::{
     context::Context,
     delivery::calls::{Refused, call},
 };
-use swell_records::data::{Cause, Job, JobReport, VolumeKey, Work};
+use swell_records::data::{Job, JobReport, VolumeKey, Work};
 use swell_system::{backoff::Backoff, crash};
 use swell_wire::data::{AssignedVolume, VolumeSpec};
 
-/// The most jobs of one lane that run at once on a target.
-const LANE_JOBS_MAX: usize = 2;
 /// The time after which the orders are fetched again although the list has not changed.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(30);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The newest orders. The channel closes when the target is no longer a worker of the volume.
 type Specs = watch::Receiver<Option<VolumeSpec>>;
-
-/// Limits how many jobs copy data at once. One that a deploy or a stopped service waits for never
-/// queues behind those that can take their time.
-pub(super) struct Lanes {
-    urgent: Semaphore,
-    patient: Semaphore,
-}
-
-impl Lanes {
-    pub fn new() -> Self {
-        Self { urgent: Semaphore::new(LANE_JOBS_MAX), patient: Semaphore::new(LANE_JOBS_MAX) }
-    }
-
-    fn of(&self, work: &Work) -> Option<&Semaphore> {
-        match work {
-            Work::Mark | Work::Install { .. } => None,
-            Work::Snapshot { is_stopped: true, .. }
-            | Work::Snapshot { cause: Cause::Deploy(_), .. }
-            | Work::Stage(_) => Some(&self.urgent),
-            Work::Snapshot { .. } | Work::Prefetch { .. } => Some(&self.patient),
-        }
-    }
-}
 
 #[derive(Clone)]
 pub(super) struct Worker {
@@ -129,10 +105,11 @@ impl Worker {
         job: &Job,
         cancel: &CancellationToken,
     ) -> Option<JobReport> {
-        let _turn = match self.lanes.of(&job.work) {
-            Some(lane) => cancel.run_until_cancelled(lane.acquire()).await?.ok(),
-            None => None,
-        };
+        let service = spec.orders.release.services.get(&spec.orders.service);
+        let has_dumps = service.is_some_and(|it| !it.settings.backup.command.is_empty());
+        let turn = self.lanes.turn(&self.volume.deployment.pipeline, &job.work, has_dumps);
+        let _turn = cancel.run_until_cancelled(turn).await?;
+
         let mut backoff = BACKOFF;
         loop {
             // A job may end itself through its token, and must then still be reported.

@@ -37,6 +37,13 @@ impl Refused {
     }
 }
 
+/// What a request does when the servers have no room for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenFull {
+    Retry,
+    GiveUp,
+}
+
 /// Posts `body` as MessagePack to `/v1/agents/PATH`.
 pub(crate) async fn call<T: DeserializeOwned>(
     servers: &Servers,
@@ -45,16 +52,17 @@ pub(crate) async fn call<T: DeserializeOwned>(
 ) -> Result<T, Refused> {
     // Drop the parser's message, because it may quote a secret.
     let decode = |answer: Bytes| rmp_serde::from_slice(&answer).ok();
-    post(servers, path, encode(body), ANSWER_WITHIN, decode).await
+    post(servers, path, encode(body), ANSWER_WITHIN, WhenFull::Retry, decode).await
 }
 
-/// Like [`call`] for bytes as they are, with the time that megabytes take.
+/// Like [`call`] for bytes as they are, with the time that megabytes take. It is refused if one
+/// server has no room, and no other takes it.
 pub(crate) async fn call_with_bytes(
     servers: &Servers,
     path: &str,
     body: Bytes,
 ) -> Result<Bytes, Refused> {
-    post(servers, path, body, OBJECTS_WITHIN, Some).await
+    post(servers, path, body, OBJECTS_WITHIN, WhenFull::GiveUp, Some).await
 }
 
 /// The body of a request with `value`.
@@ -68,13 +76,18 @@ async fn post<T>(
     path: &str,
     body: Bytes,
     limit: Duration,
+    when_full: WhenFull,
     decode: impl Fn(Bytes) -> Option<T>,
 ) -> Result<T, Refused> {
     let mut backoff = BACKOFF;
     loop {
+        let mut full = None;
         for server in servers.urls() {
             let request = servers.http().post(format!("{server}/v1/agents/{path}"));
             let error = match send(request.body(body.clone()).timeout(limit)).await {
+                Ok(Err(refused)) if refused.status == StatusCode::INSUFFICIENT_STORAGE => {
+                    full.insert(refused).detail.clone()
+                }
                 Ok(answer) => match decode(answer?) {
                     Some(answer) => return Ok(answer),
                     None => "the response is malformed".to_owned(),
@@ -82,6 +95,11 @@ async fn post<T>(
                 Err(error) => error,
             };
             tracing::warn!(%server, path, error, "failed to reach a server");
+        }
+        if when_full == WhenFull::GiveUp
+            && let Some(refused) = full
+        {
+            return Err(refused);
         }
         tokio::time::sleep(backoff.next_delay()).await;
     }
@@ -97,6 +115,7 @@ async fn send(request: reqwest::RequestBuilder) -> Result<Result<Bytes, Refused>
         StatusCode::OK => response.bytes().await.map(Ok).map_err(broken),
         status @ (StatusCode::CONFLICT
         | StatusCode::NOT_FOUND
+        | StatusCode::INSUFFICIENT_STORAGE
         | StatusCode::UNPROCESSABLE_ENTITY) => {
             let refused: Refused = response.json().await.map_err(broken)?;
             Ok(Err(Refused { status, ..refused }))

@@ -2,6 +2,7 @@
 
 pub mod attempt_uploads;
 pub mod connections;
+pub mod data_streams;
 pub mod framing;
 pub mod quotas;
 pub mod request_classes;

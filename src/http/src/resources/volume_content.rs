@@ -4,8 +4,7 @@
 use std::{
     collections::BTreeSet,
     io::{self, Read, Write as _},
-    sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use axum::{
@@ -13,16 +12,13 @@ use axum::{
     extract::State,
     response::{IntoResponse as _, Response},
 };
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, future::join, stream};
 use hyper::{
     StatusCode,
     header::{CONTENT_LENGTH, CONTENT_TYPE},
 };
 use serde::Deserialize;
-use tokio::{
-    runtime::Handle,
-    sync::{OwnedSemaphorePermit, mpsc},
-};
+use tokio::{runtime::Handle, sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::artifact_imports::incoming;
@@ -30,11 +26,13 @@ use crate::{
     app::{Answer, App},
     auth::caller::Caller,
     input::{At, Guards},
+    limits::data_streams::{Lag, Paced, Place},
     problem::Problem,
 };
 use swell_api::data::RequestedSnapshotView;
 use swell_artifacts::{blocking_read::ChunkReader, image::entries::decompress, store::StoreError};
 use swell_records::{
+    cluster::{Cluster, Level},
     data::{Cause, DataAction, DataRejection, Volume, VolumeKey},
     rejection::RuleError,
 };
@@ -53,6 +51,9 @@ const PART_BYTES: u64 = 256 << 10;
 
 /// The largest import, after decompression.
 const IMPORT_BYTES_MAX: u64 = 1 << 40;
+
+/// Time between two looks at the level of the content store during an import.
+const CHECK_ROOM_EVERY: Duration = Duration::from_secs(1);
 
 /// The path parameters that name a volume.
 #[derive(Deserialize)]
@@ -133,13 +134,34 @@ pub(super) fn no_volume(key: &VolumeKey) -> Problem {
     RuleError::from(DataRejection::NoVolume(key.deployment.clone())).into()
 }
 
-/// Takes one of the few places for imports and exports, each of which holds dozens of MiB.
-fn take_place(app: &App) -> Result<OwnedSemaphorePermit, Problem> {
-    Arc::clone(&app.data_streams).try_acquire_owned().map_err(|_| {
-        let detail = "this server has reached its limit of concurrent imports and exports";
+fn take_place(app: &App, deployment: &DeploymentId) -> Result<Place, Problem> {
+    app.data_streams.take(&deployment.pipeline).ok_or_else(|| {
+        let detail = "this server has reached its limit of concurrent imports and exports, in all \
+                      or for this application";
         let hint = "wait for one to end, or use another server";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail, hint).retryable()
     })
+}
+
+/// Refuses a new snapshot while the content store is at its high-water mark.
+pub(super) fn check_room(app: &App) -> Result<(), Problem> {
+    if app.read_here(|view| Ok(Cluster::load(view)?.content_level))? < Level::High {
+        return Ok(());
+    }
+    // An agent passes on only the detail.
+    let detail = "the content store is too full for a snapshot; free space on the servers' disks";
+    let hint = "`swell data rm` removes snapshots that are no longer needed";
+    Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "no_space", detail, hint))
+}
+
+/// Returns when [`check_room`] refuses.
+async fn until_full(app: &App) -> Problem {
+    loop {
+        sleep(CHECK_ROOM_EVERY).await;
+        if let Err(problem) = check_room(app) {
+            return problem;
+        }
+    }
 }
 
 /// Checks and stores the tar file in `body`. Also returns the volume's directories that it has.
@@ -148,7 +170,8 @@ async fn receive(
     volume: Volume,
     body: Body,
 ) -> Result<(Stream, BTreeSet<String>), Problem> {
-    let place = take_place(app)?;
+    check_room(app)?;
+    let place = take_place(app, &volume.deployment)?;
     let names = volume.directories.iter().map(|entry| tree::name_of(entry)).collect();
     let (upload, feed) = ChunkReader::of(incoming(app, body));
     let store = app.snapshots.of(volume.id);
@@ -156,7 +179,10 @@ async fn receive(
         let _place = place;
         store_tar(key, objects, upload, &names)
     });
-    let ((), stored) = tokio::join!(feed, storing);
+    let ((), stored) = tokio::select! {
+        ended = join(feed, storing) => ended,
+        problem = until_full(app) => return Err(problem),
+    };
 
     let (stream, found) = stored.map_err(|error| {
         if error.get_ref().is_some_and(|cause| cause.is::<StoreError>()) {
@@ -176,7 +202,8 @@ fn store_tar(
     upload: ChunkReader,
     names: &BTreeSet<String>,
 ) -> io::Result<(Stream, BTreeSet<String>)> {
-    let mut tee = Tee { from: decompress(upload)?, to: Writer::new(key, objects), bytes: 0 };
+    let from = decompress(Paced(upload, Lag::default()))?;
+    let mut tee = Tee { from, to: Writer::new(key, objects), bytes: 0 };
     let found = tree::check(&mut tee, names)?;
     if found.is_empty() {
         return Err(io::Error::other("it has none of the volume's directories"));
@@ -224,7 +251,7 @@ pub async fn export(
     let key = path.key()?;
     let export = DataAction::Export { volume: key.clone(), snapshot: number };
     app.authorize(&caller, &export.clone().into()).await?;
-    let place = take_place(&app)?;
+    let place = take_place(&app, &key.deployment)?;
     // With an idempotency key, a second download would be neither checked nor recorded.
     let unguarded = Guards { idempotency_key: None, fingerprint: None, if_revision: None };
     app.propose(caller, unguarded, export).await?;
@@ -243,26 +270,25 @@ pub async fn export(
 }
 
 /// The bytes of a stream. They end with an error if it cannot be read to its end, or if the client
-/// takes nothing for the time `patience`.
-fn body_of(
-    store: VolumeStore,
-    root: Digest,
-    patience: Duration,
-    place: OwnedSemaphorePermit,
-) -> Body {
+/// is too slow or takes nothing for the time `patience`.
+fn body_of(store: VolumeStore, root: Digest, patience: Duration, place: Place) -> Body {
     let (sender, parts) = mpsc::channel(4);
     let runtime = Handle::current();
     let send_all = move |key: &DataKey, objects: &dyn Objects| {
         let _place = place;
         let mut reader = Reader::open(key, objects, root)?;
+        let mut lag = Lag::default();
         loop {
             let mut part = Vec::with_capacity(PART_BYTES as usize);
             if reader.by_ref().take(PART_BYTES).read_to_end(&mut part)? == 0 {
                 return Ok(());
             }
+            let bytes = part.len();
+            let began = Instant::now();
             let sender = sender.clone();
             let sending = async move { sender.send_timeout(Bytes::from(part), patience).await };
             runtime.block_on(runtime.spawn(sending))?.map_err(io::Error::other)?;
+            lag.note(began.elapsed(), bytes)?;
         }
     };
 

@@ -22,7 +22,7 @@ use crate::{
 };
 use swell_artifacts::store::StoreError;
 use swell_records::{
-    data::{DataAction, DataRejection, Job, JobReport, Volume, VolumeKey, Work},
+    data::{Cause, DataAction, DataRejection, Job, JobReport, Volume, VolumeKey, Work},
     fleet::target_of,
     rejection::RuleError,
 };
@@ -154,8 +154,22 @@ impl Worker {
 
     fn check_stores(&self) -> Result<(), Problem> {
         let work = self.job().map(|job| &job.work);
-        let sends_wal = self.is_home() && self.volume.open_chains().next().is_some();
-        ensure(sends_wal || matches!(work, Some(Work::Snapshot { .. } | Work::Mark)))
+        ensure(self.sends_wal() || matches!(work, Some(Work::Snapshot { .. } | Work::Mark)))
+    }
+
+    fn sends_wal(&self) -> bool {
+        self.is_home() && self.volume.open_chains().next().is_some()
+    }
+
+    /// Refuses to go on with a snapshot while the content store is nearly full. The rest of the
+    /// space is for the WAL, and for the data that a restore replaces.
+    fn check_room_for_snapshot(&self) -> Result<(), Problem> {
+        match self.job().map(|job| &job.work) {
+            Some(Work::Snapshot { cause, .. }) if *cause != Cause::Restore => {
+                volume_content::check_room(&self.app)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn is_home(&self) -> bool {
@@ -178,11 +192,20 @@ impl Worker {
     async fn missing(&self, digests: Vec<Digest>) -> Result<Vec<Digest>, Problem> {
         self.check_stores()?;
         check_count(digests.len())?;
-        self.store.lease(digests).await.map_err(volume_content::unreadable)
+        let missing = self.store.lease(digests).await.map_err(volume_content::unreadable)?;
+        if !missing.is_empty() {
+            self.check_room_for_snapshot()?;
+        }
+        Ok(missing)
     }
 
     async fn put(&self, object: Vec<u8>) -> Result<(), Problem> {
         self.check_stores()?;
+        // A piece of WAL looks like any other object. But only a snapshot first asks what is
+        // missing, so beside the WAL it is refused there.
+        if !self.sends_wal() {
+            self.check_room_for_snapshot()?;
+        }
         self.store.put(object).await.map_err(refused)
     }
 

@@ -11,12 +11,14 @@ use super::{
     *,
 };
 use swell_records::{
+    cluster::Level,
     data::{DataAction, JobReport, Method as Way, Moment, RestoreRequest, Volume, Work},
     event::EventKind,
     fleet::{
         EnvironmentAction, FleetAction,
         observation::{InstanceObserved, InstanceState, Report, TargetReports},
     },
+    release::ArtifactAction,
 };
 use swell_rules::testing::{agent_grant, info};
 use swell_snapshots::{
@@ -402,4 +404,21 @@ async fn only_an_administrator_exports_the_data_of_a_removed_pipeline() {
     assert_eq!(site.exports(), 0);
     site.export(Role::Admin, number).await;
     assert_eq!(site.exports(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nearly_full_store_takes_the_wal_but_no_snapshot_or_import() {
+    const FULL: StatusCode = StatusCode::INSUFFICIENT_STORAGE;
+    let site = Site::start().await;
+    let (digest, object) = site.key.seal(b"new rows").unwrap();
+    site.server.apply(ArtifactAction::RecordLevel { level: Level::High }).await;
+    assert_eq!(site.send(WORKER, "put", object.clone()).await.0, FULL);
+    assert_eq!(site.import(Role::Admin, tar_with("rows/a", b"1")).await.0, FULL);
+
+    site.server.apply(ArtifactAction::RecordLevel { level: Level::Low }).await;
+    site.snapshot(Some(0)).await;
+    site.server.apply(DataAction::TakeSnapshot { volume: site.volume.volume_key() }).await;
+    site.server.apply(ArtifactAction::RecordLevel { level: Level::High }).await;
+    assert_eq!(site.call("missing", &[digest]).await, FULL);
+    site.put(object).await;
 }

@@ -52,6 +52,7 @@ struct Server {
     orders: Option<VolumeOrders>,
     objects: BTreeMap<Digest, Bytes>,
     reports: Vec<JobReport>,
+    is_full: bool,
 }
 
 impl Server {
@@ -68,6 +69,7 @@ impl Server {
                 digests.retain(|digest| !self.objects.contains_key(digest));
                 encode(&digests)
             }
+            "put" if self.is_full => return Err(507),
             "put" => {
                 self.objects.insert(Digest::of(&body), body);
                 encode(&())
@@ -301,6 +303,32 @@ async fn restore_over_a_partial_copy_sets_that_aside() {
     target.dismiss().await;
     assert_eq!(target.files(), before);
     assert!(target.leftovers(".swell-replaced").ends_with("late"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_sets_aside_what_cannot_be_packed_but_not_what_the_servers_refuse() {
+    let mut target = Target::with_rows("early").await;
+    let before = target.files();
+    let source = target.snapshot().await;
+    let stopped = |cause| Work::Snapshot { cause, is_stopped: true };
+
+    target.write_rows("late");
+    target.server.lock().is_full = true;
+    let refused =
+        JobReport::Failed { kind: FailureKind::Other, why: "the servers refused: no".into() };
+    assert_eq!(target.order(stopped(Cause::Restore)).await, refused);
+    target.server.lock().is_full = false;
+
+    let long = format!("{}/", "x".repeat(250)).repeat(13);
+    fs::create_dir_all(target.data().join("db").join(long)).unwrap();
+    assert!(matches!(target.order(stopped(Cause::Move)).await, JobReport::Failed { .. }));
+    assert_eq!(target.order(Work::Stage(source)).await, JobReport::Done);
+    assert_eq!(target.order(stopped(Cause::Restore)).await, JobReport::NoData);
+    assert_eq!(target.order(INSTALL).await, JobReport::Done);
+
+    target.dismiss().await;
+    assert_eq!(target.files(), before);
+    assert!(target.leftovers(".swell-replaced").contains("late"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
