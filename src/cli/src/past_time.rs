@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn other_text_is_refused_with_what_to_write() {
-        for wrong in ["", "2", "0214", "25:00", "yesterday", "2027-02-30", "2027-01-01 02:14 IST"] {
+        for wrong in ["", "2", "0214", "25:00", "yesterday", "2027-02-30", "2027-01-01 02:14 JST"] {
             assert!(
                 wrong.parse::<PastTime>().unwrap_err().starts_with("write a time such as 02:14"),
                 "{wrong}"
