@@ -75,15 +75,15 @@ impl DestinationAccess {
         .await?
     }
 
-    /// Returns the other generations of `destination`, unless one of them is still being written.
+    /// Returns the other generations of `destination`, unless one of them may still be written. A
+    /// cluster that has been silent since this one began may only be between two heartbeats.
     pub async fn abandoned_generations(&self, destination: Destination) -> Result<BTreeSet<u64>> {
         let access = self.clone();
         spawn_blocking(move || {
             let own = &access.lineage(&destination)?.own;
-            let began_at = own.head()?.began_at;
             for number in &destination.progress.other_generations {
                 let Some(head) = if_intact(own.beside(*number).head())? else { continue };
-                if head.alive_at > began_at && access.node.now().since(head.alive_at) < ALIVE_FOR {
+                if access.node.now().since(head.alive_at) < ALIVE_FOR {
                     return Err(BackupError::StillAlive(*number));
                 }
             }

@@ -649,13 +649,14 @@ fn drill_is_never_taken_for_the_cluster_that_still_runs() {
         world.copy(&world.session());
         assert_eq!(world.remains(None, false).unwrap().lineage.own.number, 9);
 
-        original.renew_head(false).unwrap();
-        assert!(matches!(world.remains(None, false), Err(BackupError::AmbiguousGeneration(_))));
-        assert_eq!(world.remains(Some(1), false).unwrap().lineage.own.number, 1);
-
+        // The original is safe even before its next heartbeat.
         let mut destination = world.destination();
         destination.progress.other_generations.insert(1);
         let pruned = world.runtime.block_on(world.access.abandoned_generations(destination));
         assert!(matches!(pruned, Err(BackupError::StillAlive(1))));
+
+        original.renew_head(false).unwrap();
+        assert!(matches!(world.remains(None, false), Err(BackupError::AmbiguousGeneration(_))));
+        assert_eq!(world.remains(Some(1), false).unwrap().lineage.own.number, 1);
     });
 }
