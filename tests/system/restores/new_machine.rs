@@ -6,6 +6,8 @@ use crate::{backups::finish_despite_crashes, client::text, site::Site, traffic::
 
 const HOST: &str = "web.shop.production";
 const HINTS_MAX: usize = 4;
+/// The hint that remains in a cluster without a destination. It comes after all others.
+const LAST_HINT: &str = "backup destination set LOCATION --to KEY.pub";
 
 const FILE: &str = r#"
 [service.web]
@@ -104,7 +106,11 @@ fn first_hints_bring_the_site_back_with_its_rows() {
     assert!(refusal.contains(&advice.unwrap()), "{refusal}");
 
     let mut followed = Vec::new();
-    while let Some(command) = first_command(&swell(&site, "status")) {
+    loop {
+        let command = first_command(&swell(&site, "status")).unwrap();
+        if command == LAST_HINT {
+            break;
+        }
         assert!(followed.len() < HINTS_MAX, "the hints lead in a circle: {followed:?}");
         assert!(!command.contains("empty"), "{command}");
         swell(&site, &command);

@@ -133,7 +133,7 @@ fn take_snapshot<T: Tables>(
     }
     if has_most_requests(volume, context.at) {
         let why = format!("a volume can have {REQUESTS_MAX} requested snapshots from one day");
-        return Err(invalid("request", why + "; remove one with `swell data rm`, or wait"));
+        return Err(invalid("request", why + "; remove one of them, or wait"));
     }
     let work = Work::Snapshot { cause: Cause::Request, is_stopped: false };
     jobs::begin(context, volume, volume.home.index, work)?;
