@@ -112,7 +112,7 @@ impl VolumeArgs {
         let pipeline = &self.pipeline;
         if all.is_empty() {
             return Failure::new(Exit::Usage, "not_found", format!("{pipeline} has no volume"))
-                .hint("a service with `data` gets one at its first start; see `swell data ls`");
+                .hint("a service with `data` gets one seconds after its first start; see `swell data ls`");
         }
         Failure::new(Exit::Usage, "not_found", format!("no volume of {pipeline} fits"))
             .hint(choices(&Vec::from_iter(all), all))

@@ -194,26 +194,32 @@ impl History {
     }
 
     fn change_destination(&mut self) -> Step {
-        let Some(destination) = Destination::load(&self.world.tables).unwrap() else {
+        if Destination::load(&self.world.tables).unwrap().is_none() {
             let settings = DestinationSettings {
                 location: "/backups".to_owned(),
                 recipients: vec!["age1".to_owned()],
                 ..DestinationSettings::default()
             };
-            return self.person(DestinationAction::Set(Box::new(settings))).map(drop);
-        };
+            self.person(DestinationAction::Set(Box::new(settings)))?;
+            self.record_progress()?;
+        }
         match self.random.below(3) {
             0 => self.person(DestinationAction::Remove).map(drop),
             1 => self.person(DestinationAction::Prune { generations: [u64::MAX].into() }).map(drop),
-            _ => {
-                let revision = destination.revision;
-                let progress = CopyProgress::default();
-                self.lead(DestinationAction::RecordProgress { revision, progress })
-            }
+            _ => self.record_progress(),
         }
     }
 
-    /// Moves the data of a `healthy` deployment to a free target, which must succeed.
+    fn record_progress(&mut self) -> Step {
+        let Some(destination) = Destination::load(&self.world.tables).unwrap() else {
+            return Ok(());
+        };
+        let revision = destination.revision;
+        self.lead(DestinationAction::RecordProgress { revision, progress: CopyProgress::default() })
+    }
+
+    /// Moves the data of a `healthy` deployment to a free target, which must succeed unless a
+    /// person cancels it.
     pub(super) fn move_to_free_target(&mut self, healthy: &[Deployment]) -> Step {
         let mut volumes = self.volumes();
         volumes.retain(|volume| healthy.iter().any(|it| it.id() == volume.deployment));
@@ -223,12 +229,23 @@ impl History {
         if self.propose(command)?.is_none() {
             return Ok(());
         }
+        if self.random.chance(30) {
+            return self.cancel_soon(volume);
+        }
         self.come_to_rest()?;
         let moved = Volume::load(&self.world.tables, &volume.volume_key()).unwrap().unwrap();
         match moved.transfer {
             Some(transfer) if transfer.stage == Stage::Done => Ok(()),
             transfer => Err(format!("24: a move without faults has ended as {transfer:?}")),
         }
+    }
+
+    fn cancel_soon(&mut self, volume: &Volume) -> Step {
+        for _ in 0..self.random.below(4) {
+            self.calm_round()?;
+        }
+        self.attempt("data move canceled", DataAction::Cancel { volume: volume.volume_key() })?;
+        self.come_to_rest()
     }
 
     /// Lets weeks pass in which no snapshot succeeds. Invariant 23 holds throughout.

@@ -33,6 +33,10 @@ impl History {
         if self.has(Feature::Secrets) {
             self.come_back_from_a_bad_rollback()?;
         }
+        if self.has(Feature::Secrets) && self.has(Feature::Accessory) {
+            self.change_password()?;
+            self.come_to_rest()?;
+        }
         if self.has(Feature::Data) || self.has(Feature::Accessory) {
             self.move_to_free_target(&self.healthy_deployments())?;
             self.let_snapshots_age()?;

@@ -164,9 +164,10 @@ impl History {
 
     fn accessory_section(&mut self) -> String {
         let version = self.random.below(3);
+        let password = if self.has(Feature::Secrets) { "secrets = { DB = 'db' }\n" } else { "" };
         format!(
             "[accessory.db]\ncommand = ['bin/db', 'v{version}']\ndata = ['rows']\n\
-             ports = {{ sql = 5432 }}\n"
+             ports = {{ sql = 5432 }}\n{password}"
         )
     }
 

@@ -7,9 +7,11 @@ use swell_records::{
     rollout::{Deployment, RolloutAction},
     secret::{Content, NewVersion, Scope, SecretAction},
 };
+use swell_rules::workload::secret::contents::password_change;
 use swell_values::{ids::PipelineName, testing::name};
 
 use super::{History, Step};
+use crate::{features::Feature, state};
 
 /// Sets a new version of the secret that all of `pipelines` use.
 pub(super) fn set_secret(pipelines: &[PipelineName]) -> SecretAction {
@@ -31,6 +33,7 @@ impl History {
             0..=1 => SecretAction::Revoke { id, version, why: None },
             2 => SecretAction::RecordRead { id, version, user: None, why: Some("audit".into()) },
             3 => SecretAction::Remove { id, environment: None, force: false },
+            4..=5 if self.has(Feature::Accessory) => return self.change_password(),
             _ => return self.rotate_secret(),
         };
         self.person(action).map(drop)
@@ -45,6 +48,31 @@ impl History {
         let rotate =
             EnvironmentAction::RotateSecret { name: environment, pipeline, secret, why: None };
         self.attempt("secret rotated", rotate)
+    }
+
+    /// Sets a new password, and says that an accessory's database has it.
+    pub(super) fn change_password(&mut self) -> Step {
+        self.person(set_secret(&self.pipelines))?;
+        let mut accessories = state::deployments(&self.world.tables);
+        accessories.retain(|deployment| deployment.pipeline.is_accessory());
+        let Some(accessory) = self.random.pick(&accessories) else { return Ok(()) };
+        let change = password_change(&self.world.tables, &accessory.id(), "db").unwrap();
+        let Some(current) = change.as_ref().and_then(|it| it.versions.first()) else {
+            return Ok(());
+        };
+
+        let password = current.version_id();
+        let adopt = EnvironmentAction::AdoptPassword {
+            name: accessory.environment.clone(),
+            pipeline: accessory.pipeline.clone(),
+            secret: name("db"),
+            version: password.number,
+            why: None,
+        };
+        let pipeline = accessory.id().owner().pipeline;
+        let found = vec![(password.clone(), password)];
+        self.lead(SecretAction::RecordContents { pipeline, found })?;
+        self.attempt("password changed", adopt)
     }
 
     pub(super) fn restart_or_reconfigure(&mut self) -> Step {
