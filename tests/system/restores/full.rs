@@ -89,6 +89,7 @@ fn absent_and_unknown_targets_keep_their_traffic_and_their_data() {
     site.wait_for_status("no report yet from web-2; gateways route to web-3");
     site.servers.restart("web-2");
     site.wait_for_status("shop@1 runs on web-1, web-2; gateways route to web-3");
+    site.client.wait_for_agents(2);
     site.create("blog", "first-password");
     site.push("blog", 8, &with_data);
     site.assert_refused("deploy blog", "--allow-empty-data");

@@ -67,7 +67,7 @@ pub async fn list(context: &Context, args: ListArgs) -> Result<Exit> {
         "SAFE COPY",
         "NOTES",
     ];
-    let nothing = "no volumes; a service with `data` gets one at its first start";
+    let nothing = "no volumes; a service with `data` gets one seconds after its first start";
     context
         .output
         .result(&json!({ "items": items }), || table(header, volumes.iter().map(row), nothing))?;
