@@ -163,9 +163,9 @@ impl Program {
         Ok(())
     }
 
-    /// Makes it fail when `patience` has passed, unless this is called again before.
-    pub fn expect_output_within(&mut self, patience: Duration) {
-        self.output_due = Some((Instant::now(), patience));
+    /// Makes it fail when `limit` has passed, unless this is called again before.
+    pub fn expect_output_within(&mut self, limit: Duration) {
+        self.output_due = Some((Instant::now(), limit));
     }
 
     pub fn close_input(&mut self) {
@@ -275,10 +275,10 @@ impl Program {
         if self.began.elapsed() > self.timeout {
             return Err(self.failure(&format!("did not end within {:?}", self.timeout)));
         }
-        if let Some((since, patience)) = self.output_due
-            && since.elapsed() > patience
+        if let Some((since, limit)) = self.output_due
+            && since.elapsed() > limit
         {
-            return Err(self.failure(&format!("wrote nothing for {patience:?}")));
+            return Err(self.failure(&format!("wrote nothing for {limit:?}")));
         }
         for folder in &self.guarded {
             check_space(folder, 1)?;
