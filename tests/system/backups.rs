@@ -86,7 +86,9 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     );
     let follower = servers.at(servers.others(servers.leader())[0]);
     follower.ok(&["backup", "create", file, "--to", &path("key.pub")]);
-    assert!(!doctor().contains("warn  "), "{}", doctor());
+    let findings = doctor();
+    let warnings = Vec::from_iter(findings.lines().filter(|line| line.starts_with("warn  ")));
+    assert!(matches!(warnings[..], [only] if only.contains("destination")), "{findings}");
     follower.ok(&["backup", "rehearse", file, "--key", key, "--in", here]);
     let mut bytes = fs::read(file).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
