@@ -335,7 +335,10 @@ fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_
             Vec::<String>::new()
         );
         assert!(shims(&dev, target).is_empty());
-        let kept = names_in(&data);
+        // All volumes share this directory for the copies that their jobs make.
+        dev.wait_until("no copy is left", |_| names_in(&data.join(".swell-work")).is_empty());
+        let mut kept = names_in(&data);
+        kept.retain(|name| name != ".swell-work");
         assert!(
             data.join("new-redis~production/db/dump.rdb").exists()
                 && kept.iter().all(|name| name.ends_with("redis~production")),
