@@ -1,4 +1,4 @@
-//! The states of a task's run, and the ways in which its process ends.
+//! The states of a task's run, the ways in which its process ends, and what it did to the data.
 
 use std::fmt;
 
@@ -29,6 +29,26 @@ impl TaskState {
     /// The stable name.
     pub fn name(self) -> &'static str {
         self.into()
+    }
+}
+
+/// What a migration did to the data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Effect {
+    /// It had nothing to do.
+    Unchanged,
+    /// It changed a schema, or recorded a step as applied.
+    Changed,
+    /// Nothing shows what it did, so it may have changed anything.
+    #[default]
+    Unknown,
+}
+
+impl Effect {
+    /// Whether nothing is known.
+    pub fn is_unknown(&self) -> bool {
+        *self == Self::Unknown
     }
 }
 

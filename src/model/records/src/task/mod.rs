@@ -7,7 +7,7 @@ mod state;
 
 pub use self::{
     action::{Decision, TaskAction},
-    end::{TaskExit, TaskState},
+    end::{Effect, TaskExit, TaskState},
     rejection::TaskRejection,
     state::{Input, Migration, OpenTask, Schedule, StoredOutput, TaskHistory, TaskRun, Trigger},
 };

@@ -11,7 +11,7 @@ use swell_values::{
     units::Timestamp,
 };
 
-use super::{TaskExit, TaskState};
+use super::{Effect, TaskExit, TaskState};
 use crate::{
     gate::Gate,
     tables::{Key, ReadTables, Record, Table, TablesError, Uses, key},
@@ -70,6 +70,9 @@ pub struct TaskRun {
     /// Whether the target has been asked to stop the command.
     pub is_stopping: bool,
     pub exit: Option<TaskExit>,
+    /// What it did to the data. Known only for a migration, shortly after its end.
+    #[serde(default, skip_serializing_if = "Effect::is_unknown")]
+    pub effect: Effect,
     /// The last lines of its output.
     pub last_output: String,
     pub output: Option<StoredOutput>,

@@ -9,6 +9,7 @@
 //! - `checks`: the verdicts of traffic analysis, HTTP gates and Prometheus gates
 //! - `processes`: comparing the processes of two releases
 //! - `shared_failure`: failures that the old release has too
+//! - `migration`: what a rollout's migration did, and the snapshots before it
 //! - `blame`: whether the release or its machines are at fault
 //! - `watch`, `warm`: the time after the switch, and whether the old release could take over
 //! - `way_back`, `quarantine`: the last release that worked, and when a quarantine gives way
@@ -24,6 +25,7 @@ pub(crate) mod canary;
 pub mod checks;
 pub mod decide;
 pub(crate) mod healing;
+pub mod migration;
 pub mod past_release;
 pub mod plan;
 pub mod planning;

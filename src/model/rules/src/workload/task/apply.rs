@@ -10,8 +10,8 @@ use swell_records::{
     rollout::RolloutHead,
     tables::{Record, Tables, key},
     task::{
-        Decision, Migration, OpenTask, TaskAction, TaskExit, TaskHistory, TaskRejection, TaskRun,
-        TaskState, Trigger,
+        Decision, Effect, Migration, OpenTask, TaskAction, TaskExit, TaskHistory, TaskRejection,
+        TaskRun, TaskState, Trigger,
     },
 };
 use swell_values::{
@@ -305,6 +305,7 @@ pub(super) fn create<T: Tables>(
         claim: None,
         is_stopping: false,
         exit: None,
+        effect: Effect::Unknown,
         last_output: String::new(),
         output: None,
         by: context.principal.clone(),
@@ -334,7 +335,7 @@ pub fn may_have_forgotten(history: &TaskHistory, name: &str) -> bool {
 }
 
 /// Deletes the oldest ended run if the history exceeds its limits. Skips runs that a rollout still
-/// needs.
+/// needs, and the newest migration, whose effect decides whether going back is safe.
 fn forget_oldest<T: Tables>(
     context: &mut Context<'_, T>,
     history: &mut TaskHistory,
@@ -349,7 +350,8 @@ fn forget_oldest<T: Tables>(
         history.runs.iter().enumerate().skip(1).rev().filter(|(_, (_, of))| !has_many || of == name)
     {
         let run = load(context, *id)?;
-        if !run.is_open() && step_of(context, &run)?.is_none() {
+        let is_newest_migration = history.migrations.first().is_some_and(|done| done.run == run.id);
+        if !run.is_open() && !is_newest_migration && step_of(context, &run)?.is_none() {
             history.runs.remove(place);
             return Ok(context.tables.delete::<TaskRun>(&run.key())?);
         }
