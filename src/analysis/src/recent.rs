@@ -48,6 +48,7 @@ impl Recent {
                     main_requests: (!seen.is_late).into(),
                     main_errors: (class == Class::Failed).into(),
                     main_lost: is_lost.into(),
+                    saved: 0,
                 });
             }
         } else {
@@ -55,6 +56,13 @@ impl Recent {
             if is_lost {
                 totals.add_health(HealthCounts { lost: 1, ..HealthCounts::default() });
             }
+        }
+    }
+
+    /// Notes that a retry has answered a request which was recorded as failed.
+    pub fn record_saved(&mut self, second: u64) {
+        if let Some(totals) = self.totals_at(second) {
+            totals.add_health(HealthCounts { saved: 1, ..HealthCounts::default() });
         }
     }
 

@@ -60,6 +60,9 @@ pub(crate) struct HealthCounts {
     pub(crate) main_requests: u64,
     pub(crate) main_errors: u64,
     pub(crate) main_lost: u64,
+    /// The failed requests, counted or ignored, whose users got an answer from a retry.
+    #[serde(default)]
+    pub(crate) saved: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +109,7 @@ impl Totals {
         health.main_requests = health.main_requests.saturating_add(more.main_requests);
         health.main_errors = health.main_errors.saturating_add(more.main_errors);
         health.main_lost = health.main_lost.saturating_add(more.main_lost);
+        health.saved = health.saved.saturating_add(more.saved);
     }
 
     /// The totals of all requests, including those that decisions ignore.

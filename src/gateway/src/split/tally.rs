@@ -56,6 +56,8 @@ pub struct Tally {
     is_tester: bool,
     /// The instance of the latest attempt.
     instance: Option<Arc<Candidate>>,
+    /// The instance against which the request has counted, while a retry may still save it.
+    failed_at: Option<Arc<Candidate>>,
     phase: Phase,
     /// When the current wait for the instance began.
     waiting_since: Option<Instant>,
@@ -101,6 +103,7 @@ impl Tally {
             judged,
             is_tester: assignment.wanted == Wanted::Preview,
             instance: None,
+            failed_at: None,
             phase: Phase::Idle,
             waiting_since: None,
             waited_us: 0,
@@ -156,6 +159,11 @@ impl Tally {
         self.stop_waiting();
         let status = response.status().as_u16();
         self.attempt = Some(Attempt::Answered { status, latency_us: self.waited_us });
+        if let Some(failed) = self.failed_at.take()
+            && status < 500
+        {
+            failed.meter.count_saved();
+        }
 
         let mut so_far = Ending::Status(status);
         let mut at_end = so_far;
@@ -195,9 +203,12 @@ impl Tally {
         }
     }
 
-    /// Ends an attempt that the instance did not answer. The request counts as failed even if a
-    /// retry succeeds.
+    /// Ends an attempt that the instance did not answer. For the judge, the request has failed even
+    /// if a retry succeeds.
     pub fn unanswered(&mut self) {
+        if self.counted_as.is_none() && !self.is_tester {
+            self.failed_at.clone_from(&self.instance);
+        }
         self.attempt = Some(Attempt::Unanswered);
         self.end(Ending::Unanswered);
     }

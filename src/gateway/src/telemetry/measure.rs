@@ -100,6 +100,11 @@ impl ReleaseMeter {
         self.0.lock().count_attempt(unix_second(), Some(attempt));
     }
 
+    /// Notes that a retry has answered a request which failed at this release.
+    pub fn count_saved(&self) {
+        self.0.lock().recent.record_saved(unix_second());
+    }
+
     /// Counts in the metrics a response whose body was cut off.
     pub fn count_broken(&self) {
         self.0.lock().total.broken += 1;
