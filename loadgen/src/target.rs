@@ -440,6 +440,7 @@ impl Deployment {
                 restarts: 0,
                 has_data: false,
                 fails_probe: false,
+                is_stalled: false,
                 warnings: Vec::new(),
             }));
         }

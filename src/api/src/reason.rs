@@ -10,8 +10,8 @@ use swell_records::{
     rejection::Rejection,
     release::REF_MOVED,
     rollout::{
-        BlockReason, EndReason, Evidence, FailedTarget, FailureCause, PauseReason, RollbackReason,
-        Rollout, RolloutHead, StartReason, TargetSample, WaitReason,
+        BlockReason, Disturbance, EndReason, Evidence, FailedTarget, FailureCause, PauseReason,
+        RollbackReason, Rollout, RolloutHead, StartReason, TargetSample, WaitReason,
     },
     task::TaskState,
 };
@@ -96,6 +96,9 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
         WaitReason::Checks { gates } => judgment::awaited(gates),
         WaitReason::Convergence { targets: sample, remaining } => {
             format!("{} to become healthy (at most {remaining} more)", targets(sample))
+        }
+        WaitReason::Stall { targets: sample } => {
+            format!("{} to answer again: both releases stall there", targets(sample))
         }
         WaitReason::Bake { elapsed, duration } => format!("the bake: {elapsed} of {duration}"),
         WaitReason::Availability { targets: sample } => {
@@ -421,6 +424,9 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
             compared.old,
             targets(old)
         ),
+        Evidence::Disturbed(Disturbance::Stall { targets: sample }) => {
+            judgment::stall(&targets(sample))
+        }
         Evidence::Process(found) => crate::processes::sentence(found, &compared.new),
         Evidence::Maintenance => judgment::MAINTENANCE.to_owned(),
         Evidence::TimedOutUnderLoad { failed } => format!(

@@ -390,6 +390,7 @@ impl Pipeline {
         match event {
             ProbeEvent::Changed(probe_state) => {
                 self.unprobed.remove(&id);
+                observed.silence.note(probe_state.is_silent(), self.context.now());
                 let mut turns_unhealthy = false;
                 if let Process::Up { passing_since, failures, passed, .. } = &mut observed.process {
                     turns_unhealthy = *passed
@@ -430,6 +431,7 @@ impl Pipeline {
         );
 
         observed.deaths = deaths;
+        observed.silence.note(false, now);
         observed.process = Process::Down { restart_at };
         observed.died = false;
         if was_asked {
@@ -597,6 +599,7 @@ impl Pipeline {
                 restarts: instance.restarts,
                 has_data: instance.has_data(),
                 fails_probe: has_answer && decide::fails_probe(&view, instance),
+                is_stalled: decide::is_stalled(&view, instance),
                 warnings: found.chain(&self.context.host.confinement.warning).cloned().collect(),
             })
         });

@@ -22,11 +22,13 @@
 //! - `scale`: changes of services and counts within a release
 //! - `capacity`: the ports of a new instance, and the instances that must be gone first
 //! - `warm`: the rules for instances that run beside their successors
+//! - `stall`: whether the machine is the reason why probes time out
 //! - `status`: whether instances are proven, and which state is reported for them
 
 mod capacity;
 mod departure;
 mod scale;
+mod stall;
 mod status;
 mod step;
 mod view;
@@ -38,6 +40,7 @@ pub use self::view::UNHEALTHY_AFTER_FAILURES;
 pub(crate) use self::{
     capacity::STUCK_AFTER_FAILED_STEPS,
     departure::{departure_of, is_confirmed, unconfirmed},
+    stall::is_stalled,
     status::{fails_probe, hung_instances, instance_state, is_serving, progress, slow_starter},
     step::{Fault, Next, Step},
     view::{Desired, Observed, Process, View},
@@ -46,6 +49,7 @@ use self::{
     capacity::{blocked, free_ports, give_way, is_in_the_way},
     departure::{departures, must_run, returns},
     scale::{scale, surplus},
+    stall::is_stalled_until,
     status::{fault, is_ready},
     view::{Alarm, starts_beside},
     warm::kept_instances,
@@ -124,7 +128,10 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     for instance in view.staying().filter(|instance| {
         matches!(instance.role, Role::New | Role::Joining) && is_desired(instance)
     }) {
-        if let Some(fault) = fault(view, instance, alarm) {
+        // A stalled instance stays. The deadline of its rollout bounds the wait.
+        if let Some(fault) = fault(view, instance, alarm)
+            && !is_stalled_until(view, instance, alarm)
+        {
             let attempt = view.journal.attempt.as_ref();
             let is_reported = attempt.is_some_and(|one| one.reported_runs.contains(&instance.run));
             if !is_reported {

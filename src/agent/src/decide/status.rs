@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{
     capacity::STUCK_AFTER_FAILED_STEPS,
+    stall::is_stalled_until,
     step::Fault,
     view::{Alarm, Desired, Process, UNHEALTHY_AFTER_FAILURES, View, starts_beside},
 };
@@ -156,8 +157,10 @@ pub(crate) fn progress(view: &View<'_>) -> (Progress, Option<u64>) {
     };
     let mut alarm = Alarm::new(view);
 
-    // This only sets the alarm, for the time at which a slow start is reported.
+    // This only sets the alarm, for the times at which a slow start is reported, and at which a
+    // stall no longer is.
     for instance in view.assigned() {
+        is_stalled_until(view, instance, &mut alarm);
         is_slow_to_start(view, instance, &mut alarm);
     }
 

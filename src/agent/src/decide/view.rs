@@ -72,6 +72,27 @@ pub(crate) enum Process {
     },
 }
 
+/// Whether the probes of an instance that has answered before time out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Silence {
+    Never,
+    /// The last probe timed out.
+    Ongoing,
+    /// Probes timed out until this time, in monotonic milliseconds.
+    Ended(u64),
+}
+
+impl Silence {
+    /// Notes at `now` whether the instance's probes time out.
+    pub fn note(&mut self, is_silent: bool, now: u64) {
+        if is_silent {
+            *self = Silence::Ongoing;
+        } else if *self == Silence::Ongoing {
+            *self = Silence::Ended(now);
+        }
+    }
+}
+
 /// The state of an instance that is kept only in memory. Times are monotonic milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Observed {
@@ -82,6 +103,7 @@ pub(crate) struct Observed {
     pub died: bool,
     /// Consecutive times that the process exited before it was stable, for any reason.
     pub deaths: u32,
+    pub silence: Silence,
     /// Whether the instance's departure was confirmed during this incarnation of the agent.
     pub confirmed: bool,
     /// The time at which the drain began. Meaningful only once the confirmation is recorded.
@@ -100,6 +122,7 @@ impl Observed {
             process,
             died: false,
             deaths: 0,
+            silence: Silence::Never,
             confirmed: false,
             draining_since: now,
             retry_at: now,

@@ -113,6 +113,15 @@ impl Question {
     }
 }
 
+/// The words with which the failure of a command says that it timed out.
+const COMMAND_TIMED_OUT: &str = "timed out after";
+
+/// Whether a probe failed with `answer` because it timed out. Further lines come from the instance.
+pub(super) fn is_timeout(answer: &str) -> bool {
+    let line = answer.lines().next().unwrap_or_default();
+    line.contains(PROBE_TIMED_OUT) || line.contains(COMMAND_TIMED_OUT)
+}
+
 /// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone proves
 /// little, because middleware can send it without calling the application.
 async fn visit(address: SocketAddr, host: &str, path: &str, accept: &[u16]) -> Result<(), String> {
@@ -202,7 +211,7 @@ async fn run(program: &str, mut command: Command, limit: Duration) -> Result<(),
         Ok(Ok((status, _))) if status.success() => Ok(()),
         Ok(Ok((status, output))) => Err(format!("{program}: {status}\n{}", brief(&output))),
         Ok(Err(error)) => Err(format!("{program}: {error}")),
-        Err(_) => Err(format!("{program}: timed out after {limit:?} and was killed")),
+        Err(_) => Err(format!("{program}: {COMMAND_TIMED_OUT} {limit:?} and was killed")),
     }
 }
 

@@ -13,7 +13,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{listeners, probe::Question, warnings};
+use super::{
+    listeners,
+    probe::{Question, is_timeout},
+    warnings,
+};
 use crate::{
     decide::UNHEALTHY_AFTER_FAILURES, network::lead_to_loopback, state::data_use::DataUse,
 };
@@ -33,6 +37,12 @@ const STOP_GRACE: Duration = Duration::from_secs(15);
 
 /// Time that a shim gets to report its command's exit before a failed probe counts.
 const END_REPORTED_WITHIN: Duration = Duration::from_secs(5);
+
+/// If a probe's timeout fires this much too late, the agent itself did not run in the meantime.
+const OVERSLEPT_AFTER: Duration = Duration::from_secs(1);
+/// The most probes in a row that are discarded for that reason, so that a hang is still found on a
+/// machine that is always late.
+const OVERSLEPT_MAX: u32 = 3;
 
 /// The shortest time between two searches for warnings.
 const INSPECT_EVERY: Duration = Duration::from_secs(5);
@@ -76,6 +86,11 @@ impl ProbeState {
             }
             _ => Self::default(),
         }
+    }
+
+    /// Whether the instance has answered before, and its last probe timed out.
+    pub fn is_silent(&self) -> bool {
+        self.passed && self.failures > 0 && self.answer.as_deref().is_some_and(is_timeout)
     }
 
     /// The state after a probe that began at `at`.
@@ -210,7 +225,9 @@ impl Watch {
     async fn probe(mut self) {
         let interval = self.service.health.interval.as_duration();
         let eager = !matches!(self.question, Question::Command { .. });
+        let limit = self.service.probe_timeout().as_duration();
         let mut has_tried_loopback = false;
+        let mut overslept = 0;
         loop {
             let began = Instant::now();
             // A process that was stopped by a signal is still alive, and the kernel still accepts
@@ -219,11 +236,18 @@ impl Watch {
                 .then(|| self.handle.stopped_process());
             let result = match stopped.flatten() {
                 Some(pid) => Err(format!("its process {pid} was stopped by a signal")),
-                None => self.question.ask(self.service.probe_timeout().as_duration()).await,
+                None => self.question.ask(limit).await,
             };
             if result.is_err() && self.data_use.was_paused(self.handle.dir(), began) {
                 // A snapshot froze the instance, so the failure says nothing about it.
                 sleep(EAGER_INTERVAL).await;
+                continue;
+            }
+            if result.is_ok() {
+                overslept = 0;
+            } else if began.elapsed() > limit + OVERSLEPT_AFTER && overslept < OVERSLEPT_MAX {
+                // The whole machine stalled, so the instance had no chance to answer.
+                overslept += 1;
                 continue;
             }
             if result.is_err() && !has_tried_loopback && self.reach_loopback().await {

@@ -84,6 +84,7 @@ pub fn summary(event: &Event) -> String {
         EventKind::RolloutApproved => rollout("was approved"),
         EventKind::RolloutFreezeOverridden => rollout("may begin during the freeze"),
         EventKind::RolloutBakesSkipped => rollout("skips its bakes"),
+        EventKind::RolloutStepRepeated => rollout("repeats its step"),
         EventKind::RolloutBakeChanged => rollout("changed the length of its bake"),
         EventKind::RolloutRecheckStarted => {
             format!("{release} is compared with the old release again in {environment}")

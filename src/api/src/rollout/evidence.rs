@@ -25,6 +25,9 @@ pub enum EvidenceView {
     /// A service of the new release fails, but the old release fails its probes too. `old` has
     /// some of the targets on which it does.
     BothReleasesFail { service: String, old: TargetSet },
+    /// Something other than the release disturbed the step, which is repeated up to three times.
+    /// `cause` is a name such as `target-stalled`.
+    Disturbed { cause: String },
     /// A person promoted the rollout.
     Promoted { by: String },
     /// A run of a task ended. If `run` is null, the migration had already succeeded earlier.
@@ -75,6 +78,7 @@ impl EvidenceView {
             Evidence::BothReleasesFail { service, old } => {
                 Self::BothReleasesFail { service: service.to_string(), old: old.into() }
             }
+            Evidence::Disturbed(cause) => Self::Disturbed { cause: cause.name().to_owned() },
             Evidence::Promoted { by, .. } => Self::Promoted { by: by.to_string() },
             Evidence::Traffic(traffic) => {
                 Self::Traffic { watched_ms: traffic.watched.0, shadow: traffic.is_shadow }

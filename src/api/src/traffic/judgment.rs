@@ -10,7 +10,7 @@ use swell_records::{
     gate::Gate,
     remedy::Remedy,
     rollout::{
-        BlownFuse, Evidence, QueryError, QueryResult, Rollout, RolloutHead, Settings,
+        BlownFuse, Disturbance, Evidence, QueryError, QueryResult, Rollout, RolloutHead, Settings,
         TrafficEvidence, Unsplit, Verdict, VerdictRecord, state::BakeFit,
     },
 };
@@ -361,6 +361,9 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
             "look for a common cause with {logs}, such as overload or a database that is down; \
              resume once both releases are healthy"
         ),
+        Evidence::Disturbed(Disturbance::Stall { .. }) => {
+            "look at the load, memory and disks of that machine, and resume once it answers".to_owned()
+        }
         Evidence::Process(found) => crate::processes::hint(found, rollout),
         Evidence::Maintenance => format!(
             "run `{}` before you resume; `swell deploy --now` needs no users",
@@ -393,6 +396,11 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
         | Evidence::UnavailabilityExhausted { .. }
         | Evidence::Promoted { .. } => return None,
     })
+}
+
+/// Says that the machines with these `names` have stalled.
+pub(crate) fn stall(names: &str) -> String {
+    format!("{names} stalled: the probes of both releases timed out there at the same time")
 }
 
 /// The checks that a rollout waits for, as a phrase that follows "waits for".
@@ -569,6 +577,7 @@ pub fn event_sentence(event: &Event) -> Option<String> {
             data(DataKey::Service),
             data(DataKey::Gateway)
         ),
+        (_, "target-stalled") => stall(data(DataKey::Target)),
         (_, "maintenance") => MAINTENANCE.to_owned(),
         (_, "gateways-silent") => {
             format!("no measurements come from gateway {}", data(DataKey::Gateway))

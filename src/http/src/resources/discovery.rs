@@ -186,6 +186,7 @@ mod tests {
             restarts: 0,
             has_data: false,
             fails_probe: false,
+            is_stalled: false,
             warnings: Vec::new(),
         };
 

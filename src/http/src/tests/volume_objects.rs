@@ -179,6 +179,7 @@ async fn serve_from_data(server: &Server) {
         restarts: 0,
         has_data: true,
         fails_probe: false,
+        is_stalled: false,
         warnings: Vec::new(),
     };
     let report = Report { instances: vec![instance], ..healthy(name(rollout), &name("shop@1")) };

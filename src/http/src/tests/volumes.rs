@@ -102,6 +102,7 @@ async fn report_serving(server: &Server) {
         restarts: 0,
         has_data: true,
         fails_probe: false,
+        is_stalled: false,
         warnings: Vec::new(),
     };
     let report = Report { instances: vec![instance], ..healthy(name("r1"), &name("shop@1")) };

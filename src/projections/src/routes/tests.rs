@@ -126,6 +126,7 @@ impl Templates {
                             restarts: 0,
                             has_data: false,
                             fails_probe: false,
+                            is_stalled: false,
                             warnings: Vec::new(),
                         }
                     };

@@ -440,6 +440,8 @@ names! {
     RolloutBakesSkipped => "rollout.bakes-skipped",
     /// The length of a bake changed, to fit the traffic or because the release ends an outage.
     RolloutBakeChanged => "rollout.bake-changed",
+    /// A bake or the wait for a wave began again, because it was disturbed from outside.
+    RolloutStepRepeated => "rollout.step-repeated",
     /// A release began to do worse with all traffic, so some users went back to the old release.
     RolloutRecheckStarted => "rollout.recheck-started",
     /// Half of the users stay on the old release until a person decides.

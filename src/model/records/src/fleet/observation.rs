@@ -101,6 +101,10 @@ pub struct InstanceObserved {
     /// after several such failures.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fails_probe: bool,
+    /// Whether its probes time out together with those of another release's instance on the same
+    /// target. That points to the machine, and not to either release.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
     /// At most one warning of each kind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<InstanceWarning>,
@@ -273,6 +277,14 @@ impl Report {
     /// The instances that are neither warm nor draining.
     pub fn current(&self) -> impl Iterator<Item = &InstanceObserved> {
         self.staying().filter(|instance| instance.state != InstanceState::Warm)
+    }
+
+    /// Whether a stall of the machine explains all that is wrong with the assigned release.
+    pub fn is_stalled(&self) -> bool {
+        let own = || self.staying().filter(|one| self.release.as_ref() == Some(&one.release));
+        self.progress != Progress::Failed
+            && own().any(|one| one.is_stalled)
+            && own().all(|one| one.is_stalled || one.state != InstanceState::Unhealthy)
     }
 
     /// The warnings of the current instances, with their services.

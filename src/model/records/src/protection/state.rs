@@ -148,6 +148,9 @@ pub struct Clearance {
     /// The length of the current bake, once the release has shown in it that it ends an outage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shortened_bake: Option<Millis>,
+    /// How often the current step has been repeated because it was disturbed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<u32>,
     /// The time of the hold that ends when the release is deployed. A later hold stays.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifts_hold_of: Option<Timestamp>,

@@ -25,9 +25,9 @@ pub use self::{
         running_rollback,
     },
     reason::{
-        BlockReason, BlownFuse, CarriedCounts, EndReason, Evidence, FailureCause, PauseReason,
-        QueryError, QueryResult, REASON_TEXT_BYTES_MAX, RollbackReason, SAMPLE_NAMES_MAX,
-        StartReason, TargetSample, TrafficEvidence, WaitReason,
+        BlockReason, BlownFuse, CarriedCounts, Disturbance, EndReason, Evidence, FailureCause,
+        PauseReason, QueryError, QueryResult, REASON_TEXT_BYTES_MAX, RollbackReason,
+        SAMPLE_NAMES_MAX, StartReason, TargetSample, TrafficEvidence, WaitReason,
     },
     record::{
         ChunkSets, OpenRollout, PlacedChunks, RolloutByPipeline, RolloutCounts, RolloutEvidence,

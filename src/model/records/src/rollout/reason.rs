@@ -223,6 +223,9 @@ pub enum Evidence {
     /// The probes of these targets timed out while the new release had all traffic. The idle old
     /// release does not show whether it could carry the load.
     TimedOutUnderLoad { failed: TargetSample },
+    /// Something other than the release disturbed the step. With an inconclusive verdict, this
+    /// repeats the step a few times, and then pauses the rollout.
+    Disturbed(Disturbance),
     /// A person promoted the rollout.
     Promoted { by: Principal, why: Option<String> },
     /// What the judge found in users' requests.
@@ -249,6 +252,23 @@ pub enum Evidence {
     /// The result of a task's run. `exit` is None if the build's migration had already succeeded
     /// earlier.
     Task { run: Option<TaskId>, name: String, exit: Option<TaskExit> },
+}
+
+/// Why a step says nothing about its release, and is repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Disturbance {
+    /// The probes of both releases timed out together on these targets.
+    Stall { targets: TargetSample },
+}
+
+impl Disturbance {
+    /// The stable name.
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Disturbance::Stall { .. } => "target-stalled",
+        }
+    }
 }
 
 /// The judge's assessment of one service.
@@ -334,6 +354,8 @@ pub enum WaitReason {
     /// Waits for a region to recover, or for a person. At least half of the region's targets are
     /// not serving, so the rollout does not enter it.
     RegionUnhealthy { region: String, targets: TargetSample },
+    /// Waits for stalled targets to answer again, in a step that is being repeated.
+    Stall { targets: TargetSample },
     /// Waits for the bake to end.
     Bake { elapsed: Millis, duration: Millis },
     /// Waits for the verdicts of these checks. The step's minimum duration has passed.
@@ -392,6 +414,7 @@ impl WaitReason {
             WaitReason::Rollback(_) => "rollback",
             WaitReason::Paused { .. } => "paused",
             WaitReason::Convergence { .. } => "convergence",
+            WaitReason::Stall { .. } => "stall",
             WaitReason::Bake { .. } => "bake",
             WaitReason::Checks { .. } => "checks",
             WaitReason::Availability { .. } => "availability",
@@ -422,6 +445,7 @@ impl WaitReason {
             | WaitReason::Task { .. }
             | WaitReason::Rollback(_)
             | WaitReason::Convergence { .. }
+            | WaitReason::Stall { .. }
             | WaitReason::Bake { .. }
             | WaitReason::Checks { .. }
             | WaitReason::Availability { .. }

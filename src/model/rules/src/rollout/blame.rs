@@ -25,12 +25,17 @@ pub fn targets_to_blame(rollout: &Rollout, reason: &RollbackReason) -> RoaringBi
             if_all_excused(rollout, &sets.changed - &sets.healthy)
         }
         Evidence::Traffic(_) | Evidence::Fuse(_) | Evidence::Http { .. }
-            if sets.interrupted.len() * INTERRUPTED_ONE_IN >= sets.changed.len() =>
+            if could_explain_requests(rollout, &sets.interrupted) =>
         {
             sets.interrupted.clone()
         }
         _ => RoaringBitmap::new(),
     }
+}
+
+/// Whether `troubled` targets are enough of the changed ones to explain failed requests.
+pub(super) fn could_explain_requests(rollout: &Rollout, troubled: &RoaringBitmap) -> bool {
+    troubled.len() * INTERRUPTED_ONE_IN >= rollout.sets.changed.len()
 }
 
 /// The targets on which `rollout` has failed, if none of them got as far as starting a service.

@@ -10,6 +10,7 @@
 //! - `processes`: comparing the processes of two releases
 //! - `shared_failure`: failures that the old release has too
 //! - `migration`: what a rollout's migration did, and the snapshots before it
+//! - `repeat`: how often a disturbed step begins again
 //! - `blame`: whether the release or its machines are at fault
 //! - `watch`, `warm`: the time after the switch, and whether the old release could take over
 //! - `way_back`, `quarantine`: the last release that worked, and when a quarantine gives way
@@ -32,6 +33,7 @@ pub mod planning;
 pub mod processes;
 mod quarantine;
 mod regions;
+mod repeat;
 pub(crate) mod restart_steps;
 mod shared_failure;
 mod stage_clock;

@@ -1,6 +1,7 @@
 //! Recognizes a failure that the old release shares with the new one, as under overload or without
 //! a database. It proves nothing against the new release, so the rollout pauses instead of rolling
-//! back. This module reads the reports of a sample of targets.
+//! back. If both releases stall on a few targets only, the machines are at fault, and the step is
+//! repeated. This module reads the reports of a sample of targets.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +14,12 @@ use swell_records::{
         observation::{InstanceObserved, Observation, Progress, TargetFailure, observation_key},
     },
     release::{Release, release_key},
-    rollout::{Evidence, Purpose, Rollout, TargetSample, Verdict},
+    rollout::{Disturbance, Evidence, Purpose, Rollout, TargetSample, Verdict},
     tables::{ReadTables, TablesError},
 };
 use swell_values::ids::ServiceName;
 
+use super::blame::could_explain_requests;
 use crate::workload::placement::Reported;
 
 /// The most targets whose reports are read for each release.
@@ -30,6 +32,14 @@ pub(super) fn verdict_on_failure<T: ReadTables>(
     rollout: &Rollout,
     evidence: Evidence,
 ) -> Result<(Verdict, Evidence), TablesError> {
+    let failed = &rollout.sets.failed;
+    if matches!(evidence, Evidence::Traffic(_) | Evidence::Fuse(_) | Evidence::Http { .. })
+        && could_explain_requests(rollout, failed)
+        && let Some(targets) = stalled_targets(tables, rollout, failed)?
+    {
+        return Ok((Verdict::Inconclusive, Evidence::Disturbed(Disturbance::Stall { targets })));
+    }
+
     let would_roll_back = rollout.purpose == Purpose::Deploy && !rollout.settings.irreversible;
     // A fuse blows only while the old release answers.
     if !would_roll_back || matches!(evidence, Evidence::Fuse(_)) {
@@ -41,6 +51,31 @@ pub(super) fn verdict_on_failure<T: ReadTables>(
         Some(doubt) => (Verdict::Suspect, doubt),
         None => (Verdict::Fail, evidence),
     })
+}
+
+/// The `failed` targets, if they fail only because their machines stall. None if the old release
+/// fails elsewhere too, because a cause that all targets share is not a machine.
+pub(super) fn stalled_targets<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    failed: &RoaringBitmap,
+) -> Result<Option<TargetSample>, TablesError> {
+    let reports = sample(tables, rollout, failed)?;
+    let is_stalled = |Observation { report, .. }: &Observation| {
+        report.release.as_ref() == Some(&rollout.release) && report.is_stalled()
+    };
+    if rollout.purpose != Purpose::Deploy || reports.is_empty() || !reports.iter().all(is_stalled) {
+        return Ok(None);
+    }
+
+    let others = connected_of(tables, &(rollout.plan.targets() - failed))?;
+    let others = sample(tables, rollout, &others)?;
+    let is_failing_old =
+        |instance: &InstanceObserved| instance.fails_probe && instance.release != rollout.release;
+    let failing = others.iter().filter(|seen| seen.report.staying().any(is_failing_old)).count();
+    let is_widespread =
+        if others.is_empty() { failed.len() > 1 } else { failing * 2 >= others.len() };
+    if is_widespread { Ok(None) } else { TargetSample::of(tables, failed).map(Some) }
 }
 
 /// The evidence that the new release only timed out, and had all traffic, as after a blue-green

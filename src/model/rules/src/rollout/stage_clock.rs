@@ -7,7 +7,7 @@ use swell_records::rollout::{
 };
 use swell_values::units::{Millis, Timestamp};
 
-use super::decide::end_of_stage;
+use super::decide::turning_points;
 
 /// A stage of a rollout. The measurement restarts when any field changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +16,7 @@ pub struct Stage {
     wave: u32,
     step: u32,
     targets_assigned: u64,
+    repeats: Option<u32>,
     paused_at: Option<Timestamp>,
 }
 
@@ -27,6 +28,7 @@ impl Stage {
             wave: rollout.wave,
             step: rollout.step,
             targets_assigned: rollout.targets_assigned(),
+            repeats: rollout.clearance.repeats,
             paused_at: rollout.paused.as_ref().map(|pause| pause.at),
         }
     }
@@ -73,8 +75,7 @@ impl StageClock {
         // Record the end of a bake or deadline, because other servers use the time in state to
         // report what the rollout waits for. The end may come to matter only long after it has
         // passed, as when the wave's last target leaves.
-        let end = end_of_stage(rollout);
-        let is_over = end.is_some_and(|end| rollout.elapsed < end && end <= elapsed);
+        let is_over = turning_points(rollout).any(|end| rollout.elapsed < end && end <= elapsed);
         let has_grown = due.is_some() && elapsed >= next_record(rollout);
         if rollout.state == RolloutState::Blocked || !(is_over || has_grown) {
             return None;

@@ -130,6 +130,7 @@ impl Instance {
             restarts: 0,
             has_data: self.has_data,
             fails_probe: !self.is_up(),
+            is_stalled: false,
             warnings: if self.has_stray_file { vec![stray_file] } else { Vec::new() },
         }
     }

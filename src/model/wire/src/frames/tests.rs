@@ -181,6 +181,7 @@ fn report_beyond_a_frame_loses_repeated_warnings_before_any_instance() {
         restarts: 0,
         has_data: false,
         fails_probe: false,
+        is_stalled: false,
         warnings: vec![
             InstanceWarning::DisposableDatabase(path.clone()),
             InstanceWarning::DisposableVolume(path),

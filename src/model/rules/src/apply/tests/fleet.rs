@@ -567,6 +567,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
         restarts: 0,
         has_data: false,
         fails_probe: false,
+        is_stalled: false,
         warnings: Vec::new(),
     };
 

@@ -34,6 +34,7 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
         restarts,
         has_data: false,
         fails_probe: false,
+        is_stalled: false,
         warnings: Vec::new(),
     };
 

@@ -41,6 +41,7 @@ fn serve(world: &mut World, target: u32, release: &ReleaseId, environment: &str)
         restarts: 0,
         has_data: false,
         fails_probe: false,
+        is_stalled: false,
         warnings: Vec::new(),
     };
 

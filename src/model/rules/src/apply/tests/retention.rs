@@ -410,6 +410,7 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
         restarts: 0,
         has_data: false,
         fails_probe: false,
+        is_stalled: false,
         warnings: Vec::new(),
     };
 

@@ -5,11 +5,14 @@ use swell_records::{
         InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure,
         observation_key,
     },
-    rollout::{Purpose, RolloutAction, Verdict},
+    rollout::{Evidence, PauseReason, Purpose, RolloutAction, Verdict},
 };
-use swell_values::{ids::RolloutId, testing::name};
+use swell_values::{ids::RolloutId, testing::name, units::Millis};
 
-use crate::testing::{FILE, World};
+use crate::{
+    rollout::decide::{Conditions, Next, next},
+    testing::{FILE, World},
+};
 
 /// Changes the last report of `target`, whose instances of `web` now fail their probes.
 fn fail_probe(world: &mut World, target: u32, change: impl FnOnce(&mut Report)) {
@@ -104,4 +107,58 @@ fn timeouts_pause_a_release_only_while_the_old_one_is_idle() {
         });
         assert_eq!(world.drive(id), end, "{probe}");
     }
+}
+
+/// Like [`outage`], and the canary's agent has seen the probes of both releases time out together.
+fn stall(targets: u32, others: usize) -> (World, RolloutId) {
+    let (mut world, id) = outage(FILE, targets, others);
+    let canary = world.wave_targets(id).min().unwrap();
+    fail_probe(&mut world, canary, |report| {
+        report.instances.iter_mut().for_each(|instance| instance.is_stalled = true);
+    });
+    (world, id)
+}
+
+/// The leader's decision after the step has been watched for `seconds`.
+fn decided(world: &World, id: RolloutId, seconds: u64) -> Next {
+    let rollout = world.rollout(id);
+    let seen = Conditions::from_state(&world.tables, &rollout, Millis::from_secs(seconds)).unwrap();
+    next(&world.tables, &rollout, &seen).unwrap()
+}
+
+#[test]
+fn stalled_target_repeats_the_bake_three_times_and_then_pauses_without_quarantine() {
+    for targets in [1, 4] {
+        let (mut world, id) = stall(targets, 0);
+        for _ in 0..3 {
+            world.ok(decided(&world, id, 30).action.unwrap());
+            assert_eq!(decided(&world, id, 29).waits_for.unwrap().code(), "stall");
+        }
+
+        world.ok(decided(&world, id, 30).action.unwrap());
+        let reason = world.rollout(id).head.paused.unwrap().reason;
+        assert!(matches!(reason, PauseReason::Suspect(Evidence::Disturbed(_))), "{reason:?}");
+        assert!(world.deployment().quarantined.is_empty());
+    }
+}
+
+#[test]
+fn bake_begins_again_with_a_new_round_and_goes_on_when_the_stall_ends() {
+    let (mut world, id) = stall(4, 0);
+    let rounds = world.deployment().split.unwrap().rounds;
+    world.ok(world.rollout(id).watched_for(Millis::from_secs(8)));
+    world.ok(decided(&world, id, 8).action.unwrap());
+    assert_eq!(world.rollout(id).elapsed, Millis(0));
+    assert_eq!(world.deployment().split.unwrap().rounds, rounds + 1);
+
+    let canary = world.wave_targets(id).min().unwrap();
+    world.report(canary, world.assigned(canary).as_ref(), Progress::Healthy, true);
+    assert_eq!(decided(&world, id, 1).waits_for.unwrap().code(), "bake");
+}
+
+#[test]
+fn timeouts_of_the_old_release_on_most_targets_are_no_stall_of_a_machine() {
+    let (mut world, id) = stall(4, 2);
+    assert_eq!(world.drive(id), "paused");
+    assert_eq!(world.rollout(id).clearance.repeats, None);
 }

@@ -45,6 +45,7 @@ pub(super) fn report_old(deploy: &mut SecondDeploy, target: u32, state: Instance
         restarts: 0,
         has_data: false,
         fails_probe: false,
+        is_stalled: false,
         warnings: Vec::new(),
     };
 

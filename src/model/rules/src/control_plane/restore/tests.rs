@@ -83,6 +83,7 @@ fn survey(world: &mut World, target: u32, id: &DeploymentId, release: &str, file
             restarts: 0,
             has_data,
             fails_probe: false,
+            is_stalled: false,
             warnings: Vec::new(),
         });
     }

@@ -2,7 +2,7 @@
 
 use swell_records::{
     remedy::{Remedy, Step},
-    rollout::{BlockReason, Evidence, PauseReason, Rollout, Verdict, WaitReason},
+    rollout::{BlockReason, Disturbance, Evidence, PauseReason, Rollout, Verdict, WaitReason},
 };
 
 /// Whether `wait` may only show that something else is broken, such as a database.
@@ -44,6 +44,7 @@ pub(super) fn remedies(rollout: &Rollout, wait: &WaitReason) -> Vec<Remedy> {
         | WaitReason::Rollback(_)
         | WaitReason::Task { .. }
         | WaitReason::Convergence { .. }
+        | WaitReason::Stall { .. }
         | WaitReason::Bake { .. }
         | WaitReason::Checks { .. }
         | WaitReason::Availability { .. }
@@ -90,6 +91,11 @@ fn for_pause(rollout: &Rollout, reason: &PauseReason) -> Vec<Remedy> {
         PauseReason::Requested(_) => vec![resume, abort],
         PauseReason::Inconclusive(Evidence::GatewaysSilent { .. }) => {
             vec![Step::StartGateway.into(), resume, abort]
+        }
+        PauseReason::Inconclusive(Evidence::Disturbed(Disturbance::Stall { targets }))
+        | PauseReason::Suspect(Evidence::Disturbed(Disturbance::Stall { targets })) => {
+            let repair = targets.names.first().map(|name| Step::RepairTarget(name.clone()).into());
+            repair.into_iter().chain([resume, abort]).collect()
         }
         PauseReason::Inconclusive(_) | PauseReason::Suspect(Evidence::BothReleasesFail { .. })
             if is_first_miss =>

@@ -4,8 +4,8 @@ use swell_analysis::{Assessment, Concern, Finding, Symptom};
 use swell_records::{
     event::DataKey,
     rollout::{
-        BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, RollbackReason,
-        Verdict,
+        BlockReason, Disturbance, EndReason, Evidence, FailureCause, PauseReason, QueryResult,
+        RollbackReason, Verdict,
         processes::{ProcessEvidence, ProcessSymptom},
     },
 };
@@ -91,6 +91,7 @@ impl EventReason for Evidence {
                     .data(DataKey::Reason, "timed-out-under-load")
                     .data(DataKey::Failed, failed.count);
             }
+            Evidence::Disturbed(disturbance) => disturbance.describe(event),
             Evidence::Fuse(fuse) => {
                 event
                     .data(DataKey::Reason, "fuse-blown")
@@ -129,6 +130,18 @@ impl EventReason for Evidence {
                     .data(DataKey::Reason, "promoted")
                     .data(DataKey::By, by)
                     .why_given(why.as_ref());
+            }
+        }
+    }
+}
+
+impl EventReason for Disturbance {
+    fn describe(&self, event: &mut Draft) {
+        event.data(DataKey::Reason, self.name());
+        match self {
+            Disturbance::Stall { targets } => {
+                let names = Vec::from_iter(targets.names.iter().map(ToString::to_string));
+                event.data(DataKey::Target, names.join(", "));
             }
         }
     }

@@ -33,7 +33,7 @@ use super::{
 use crate::{
     authorization::policy::approvals_missing,
     context::Context,
-    rollout::{canary, regions::unhealthy_region},
+    rollout::{canary, regions::unhealthy_region, repeat::may_repeat},
     workload::{availability, port_leases, task},
 };
 
@@ -124,6 +124,7 @@ pub(super) fn replace_canary<T: Tables>(
     };
 
     canary::move_to_first_wave(&mut rollout.plan, target);
+    rollout.clearance.repeats = None;
     let steps = rollout.plan.waves.iter().flat_map(|wave| &wave.steps);
     rollout.step = steps.take_while(|step| step.gate != Gate::Convergence).count() as u32;
     begin_wave(context, rollout)
@@ -257,6 +258,9 @@ fn act_on_verdict<T: Tables>(
             rollout.pending.retain(|pending| *pending != gate);
             save(context, rollout)
         }
+        Verdict::Inconclusive if matches!(evidence, Evidence::Disturbed(_)) => {
+            repeat_step(context, rollout, evidence)
+        }
         Verdict::Inconclusive => {
             pause(context, &mut rollout, PauseReason::Inconclusive(evidence));
             save(context, rollout)
@@ -286,6 +290,32 @@ fn act_on_verdict<T: Tables>(
             backward::begin(context, rollout, RollbackReason::Verdict { wave, gate, evidence })
         }
     }
+}
+
+/// Begins a disturbed step again, or pauses the rollout if that has not helped.
+fn repeat_step<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: Rollout,
+    evidence: Evidence,
+) -> Result<Subject, RuleError> {
+    if !may_repeat(&rollout) {
+        // The release may be what disturbs its neighbor, so it loses its users if it can.
+        if !rollout.settings.irreversible {
+            let gate = rollout.gate;
+            return act_on_verdict(context, rollout, gate, Verdict::Suspect, evidence);
+        }
+        pause(context, &mut rollout, PauseReason::Inconclusive(evidence));
+        return save(context, rollout);
+    }
+
+    *rollout.clearance.repeats.get_or_insert(0) += 1;
+    evidence.describe(named_event(context, &rollout, EventKind::RolloutStepRepeated));
+    if matches!(rollout.gate, Gate::Before | Gate::After) {
+        // The step's task may change data, so it keeps running.
+        rollout.elapsed = Millis(0);
+        return save(context, rollout);
+    }
+    begin_step(context, rollout)
 }
 
 /// Rejects a passing verdict that no longer holds when it is applied, because targets may have
@@ -456,6 +486,7 @@ pub(crate) fn resume<T: Tables>(
 
     let mut rollout = context.rollout(id)?;
     rollout.paused = None;
+    rollout.clearance.repeats = None;
     begin_step(context, rollout)
 }
 
@@ -464,6 +495,7 @@ fn pass<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
 ) -> Result<Subject, RuleError> {
+    rollout.clearance.repeats = None;
     if !rollout.is_last_step() {
         rollout.step += 1;
         if rollout.settings.canary

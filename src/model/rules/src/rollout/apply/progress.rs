@@ -158,7 +158,9 @@ impl AtWork {
 
         chunk.is_changed |= counted.is_changed;
         self.is_counted |= counted.is_changed;
+        // A stall must not stay on record as the cause of a later failure.
         if counted.is_failed
+            && !observation.report.is_stalled()
             && let Some(failure) = observation.report.failure.clone()
         {
             let target = observation.target;

@@ -10,6 +10,7 @@ use swell_records::{
 use swell_values::units::Millis;
 
 use super::{Conditions, Next, next};
+use crate::rollout::repeat::settles_until;
 
 /// The [`Conditions::elapsed`] at which [`next`] decides differently, with another action or
 /// another reason to wait. `present` is the current decision, which was made from `seen`. None if
@@ -20,15 +21,25 @@ pub fn next_due<T: ReadTables>(
     seen: &Conditions,
     present: &Next,
 ) -> Result<Option<Millis>, TablesError> {
-    let Some(elapsed) = end_of_stage(rollout).filter(|end| *end > seen.elapsed) else {
-        return Ok(None);
-    };
-    let then = next(tables, rollout, &Conditions { elapsed, ..seen.clone() })?;
-    Ok((!then.is_like(present)).then_some(elapsed))
+    for elapsed in turning_points(rollout).filter(|end| *end > seen.elapsed) {
+        let then = next(tables, rollout, &Conditions { elapsed, ..seen.clone() })?;
+        if !then.is_like(present) {
+            return Ok(Some(elapsed));
+        }
+    }
+    Ok(None)
 }
 
-/// The only elapsed time in the current stage at which the result of [`next`] can change.
-pub(crate) fn end_of_stage(rollout: &RolloutHead) -> Option<Millis> {
+/// The elapsed times in the current stage at which the result of [`next`] can change, in order.
+pub(crate) fn turning_points(rollout: &RolloutHead) -> impl Iterator<Item = Millis> + use<> {
+    let settled = settles_until(rollout).filter(|_| rollout.state.is_forward());
+    let mut points = [settled, end_of_stage(rollout)];
+    points.sort();
+    points.into_iter().flatten()
+}
+
+/// The end of the current bake or deadline.
+fn end_of_stage(rollout: &RolloutHead) -> Option<Millis> {
     let settings = &rollout.settings;
     // A deadline is missed only when the elapsed time exceeds it, which is one millisecond later.
     let after = |deadline: Millis| Millis(deadline.0.saturating_add(1));

@@ -6,8 +6,8 @@ use swell_records::{
     gate::Gate,
     release::{Release, release_key},
     rollout::{
-        Deployment, Evidence, FailureCause, Purpose, Rollout, RolloutAction, TargetSample, Verdict,
-        WaitReason, WaveTally, reason::bounded,
+        Deployment, Disturbance, Evidence, FailureCause, Purpose, Rollout, RolloutAction,
+        TargetSample, Verdict, WaitReason, WaveTally, reason::bounded,
     },
     tables::{ReadTables, TablesError},
 };
@@ -19,7 +19,8 @@ use crate::{
         canary,
         plan::{BatchInput, next_placed_batch},
         regions::unhealthy_region,
-        shared_failure::verdict_on_failure,
+        repeat::settles_until,
+        shared_failure::{stalled_targets, verdict_on_failure},
     },
     workload::{
         availability::{at_risk, is_stepwise, max_unavailable, returned},
@@ -55,7 +56,7 @@ pub(super) fn next<T: ReadTables>(
         || wave.is_late
         || wave.tally.targets.is_subset(&settled);
     if is_settled && wave.tally.has_too_many_failures() {
-        return too_many_failures(tables, rollout, &wave);
+        return too_many_failures(tables, rollout, seen, &wave);
     }
 
     if rollout.gate != Gate::Before
@@ -216,7 +217,7 @@ fn converge<T: ReadTables>(
     // A rollback can reach this point with failures if it left targets out, because those targets
     // never settle.
     if wave.tally.has_too_many_failures() {
-        return too_many_failures(tables, rollout, wave);
+        return too_many_failures(tables, rollout, seen, wave);
     }
     if let Some(next) = missing_data(tables, rollout, seen, wave)? {
         return Ok(next);
@@ -274,6 +275,9 @@ fn missing_data<T: ReadTables>(
 
     let judged = &tally.judged - &rollout.sets.accepted;
     if !judged.is_empty() && judged.is_subset(&tally.failed) {
+        if let Some(next) = after_stall(tables, rollout, seen, wave)? {
+            return Ok(Some(next));
+        }
         let failed = TargetSample::of(tables, &tally.counted)?;
         let evidence = Evidence::NoneHealthy { failed, cause: cause(rollout, wave) };
         return failure(tables, rollout, evidence).map(Some);
@@ -364,11 +368,33 @@ fn without_ports<T: ReadTables>(
     }
 }
 
+/// What to do if the wave fails only because its machines stall: repeat the step, or wait if that
+/// was just done.
+fn after_stall<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    seen: &Conditions,
+    wave: &Wave,
+) -> Result<Option<Next>, TablesError> {
+    let Some(targets) = stalled_targets(tables, rollout, &wave.tally.counted)? else {
+        return Ok(None);
+    };
+    if settles_until(rollout).is_some_and(|until| seen.elapsed < until) {
+        return Ok(Some(Next::wait(WaitReason::Stall { targets })));
+    }
+    let evidence = Evidence::Disturbed(Disturbance::Stall { targets });
+    Ok(Some(verdict(rollout, Verdict::Inconclusive, evidence)))
+}
+
 fn too_many_failures<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
+    seen: &Conditions,
     wave: &Wave,
 ) -> Result<Next, TablesError> {
+    if let Some(next) = after_stall(tables, rollout, seen, wave)? {
+        return Ok(next);
+    }
     let failed = TargetSample::of(tables, &wave.tally.counted)?;
     let max_failures = wave.tally.max_failures;
     let cause = cause(rollout, wave);

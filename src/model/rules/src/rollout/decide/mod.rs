@@ -30,7 +30,7 @@ use super::planning::{blocked, planned};
 use crate::authorization::policy::{promotion_left, time_for};
 use crate::workload::accessory::readiness::{self, Readiness};
 
-pub(crate) use self::due::end_of_stage;
+pub(crate) use self::due::turning_points;
 pub use self::{
     cooldown::Cooldown,
     due::next_due,

@@ -47,6 +47,7 @@ impl World {
                 restarts: 0,
                 has_data: !wanted.settings.data.is_empty(),
                 fails_probe: false,
+                is_stalled: false,
                 warnings: Vec::new(),
             };
             instances.extend(vec![instance; wanted.count as usize]);
