@@ -64,7 +64,7 @@ Measure and document:
   history DIR [--days 30] [--builds 500000] [--events 20000000] [--releases 50000] [--seed 1]
                               Generate the data directory of a server with a long history
   judge                       Simulate canary analysis, and update its table and plot in docs/
-  zoo [--binary FILE] [--at-once 10] [--bake 30s] [CASE...]
+  zoo [--binary FILE] [--at-once 10] [--bake 30s] [stateless|stateful|in-place|CASE]...
                               Deploy bad and good releases under traffic, and print what the judge did
   screenshots [--out DIR]     Take a screenshot of every dashboard page, and update docs/images/
 

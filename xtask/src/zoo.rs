@@ -1,7 +1,7 @@
 //! `cargo xtask zoo`: deploys bad and good releases under traffic, and prints what the judge did.
 //!
-//! The cases, their application and their users are in `xtask/zoo/`. The outcome is statistical, so
-//! no tier of tests runs this.
+//! The cases, their applications and their users are in `xtask/zoo/`. The outcome is statistical,
+//! so no tier of tests runs this.
 
 use std::{path::PathBuf, process::Command};
 
