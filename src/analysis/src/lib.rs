@@ -15,6 +15,7 @@
 //! - `sequential`, `plain`, `wide`, `statistics`: the tests that signals share
 //! - `contrast`: which of two releases fails more, in either direction
 //! - `fuse`, `failing`: simple rules that need no judge
+//! - `flood`: whether one address makes most of the load
 //! - `detectable`: how small a regression the judge can detect with a given amount of traffic
 //! - `kayenta`: comparing two series of a metric
 
@@ -25,6 +26,7 @@ mod contrast;
 mod detectable;
 mod ending;
 mod failing;
+mod flood;
 mod fuse;
 mod histogram;
 mod judge;
@@ -53,6 +55,7 @@ pub use contrast::{Contrast, contrast};
 pub use detectable::detectable_error_rate;
 pub use ending::{Class, Ending};
 pub use failing::{health_figures, is_failing};
+pub use flood::Floods;
 pub use fuse::Fuse;
 pub use judge::{Assessment, Finding, Judgment, examine, judge};
 pub use limits::{Limits, REQUESTS_MIN, Rules};

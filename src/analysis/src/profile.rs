@@ -148,6 +148,11 @@ impl Profile {
         self.main_clients.sources
     }
 
+    /// Whether `source` stands for many of the users, as a main client or the only address does.
+    pub fn stands_for_users(&self, source: Source) -> bool {
+        self.main_clients.sources.contains(source) || self.crowd.is_only_source(source)
+    }
+
     /// Notes that this release has kept a request waiting. A route on which that happens from the
     /// start has long polls, even if only its quick requests have ended so far.
     pub fn note_wait(&mut self, shape: &Route, waited_us: u64, second: u64) {

@@ -196,6 +196,9 @@ pub struct Report {
     pub(crate) regulars: RouteReport,
     /// All requests of main clients, while the other fields bound the weight of each address.
     pub(crate) main_clients: RouteReport,
+    /// Whether one address made most of the new release's load at some time. See [`crate::Floods`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_flooded: bool,
 }
 
 impl Report {
@@ -228,6 +231,7 @@ impl Report {
         self.routes.merge(&other.routes);
         self.regulars.merge(&other.regulars);
         self.main_clients.merge(&other.main_clients);
+        self.is_flooded |= other.is_flooded;
     }
 
     /// Up to [`crate::ROUTES_MAX`] routes that the old release is known to serve, by name.

@@ -94,6 +94,10 @@ impl Crowd {
         self.current.sources >= MANY
     }
 
+    pub(crate) fn is_only_source(&self, source: Source) -> bool {
+        self.current.sources == 1 && self.current.seen.contains(source)
+    }
+
     /// Whether at least 20 requests, and a quarter of all, carried a cookie or credentials.
     pub(crate) fn is_often_identified(&self) -> bool {
         let identified = self.current.identified + self.previous.identified;

@@ -11,7 +11,7 @@
 //! - `routes`: the routing table, in memory and on disk
 //! - `transport`: connections to instances, response bodies and tunnels
 //! - `split`: the release that a user gets, and the outcomes for the judge
-//! - `instances`: load balancing, ejection and the rules for retries
+//! - `instances`: load balancing, fair shares, ejection and the rules for retries
 //! - `protocol`: header fields, request bodies and closing
 //! - `capacity`: fair budgets for connections, streams and buffers
 //! - `telemetry`: counts, metrics and the access log

@@ -16,7 +16,7 @@ use std::{
 use hyper::{Version, http::uri::Authority};
 use swell_system::backoff::Backoff;
 
-use super::holders::Holders;
+use super::{fair_share::FairShares, holders::Holders};
 
 /// Consecutive failures after which an address is ejected. An ejected address gets no requests
 /// while other addresses are available.
@@ -33,6 +33,7 @@ pub struct Endpoint {
     /// The address in the form of a URI authority.
     pub authority: Authority,
     pub holders: Holders,
+    pub fair_shares: Arc<FairShares>,
     in_flight: AtomicUsize,
     failures_in_row: AtomicU32,
     ejections: AtomicU32,
@@ -53,6 +54,7 @@ impl Endpoint {
             address,
             authority,
             holders: Holders::default(),
+            fair_shares: Arc::default(),
             in_flight: AtomicUsize::new(0),
             failures_in_row: AtomicU32::new(0),
             ejections: AtomicU32::new(0),

@@ -4,6 +4,7 @@
 pub mod affinity;
 pub mod balance;
 pub mod endpoint;
+pub mod fair_share;
 pub mod gap;
 pub mod holders;
 pub mod pools;

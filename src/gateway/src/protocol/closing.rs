@@ -4,6 +4,7 @@
 
 use std::{
     io::{self, ErrorKind, IoSlice},
+    os::fd::AsFd,
     pin::Pin,
     sync::{
         Arc,
@@ -13,9 +14,11 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
+    sync::oneshot,
     time::{Sleep, sleep},
 };
 
@@ -25,7 +28,31 @@ const LINGER_MAX: Duration = Duration::from_secs(10);
 /// A connection to an instance that ignores write errors caused by the instance closing it. The
 /// next read then returns the instance's response, or the end of the stream.
 #[derive(Debug)]
-pub struct Answerable(pub TcpStream);
+pub struct Answerable(pub TcpStream, pub Handover);
+
+/// A way to get the socket of an [`Answerable`] when hyper drops it.
+#[derive(Debug, Clone, Default)]
+pub struct Handover(Arc<Mutex<Option<oneshot::Sender<std::net::TcpStream>>>>);
+
+impl Handover {
+    /// Asks for the socket, which then stays open for as long as the receiver keeps it.
+    pub fn ask(&self) -> oneshot::Receiver<std::net::TcpStream> {
+        let (sender, receiver) = oneshot::channel();
+        *self.0.lock() = Some(sender);
+        receiver
+    }
+}
+
+impl Drop for Answerable {
+    fn drop(&mut self) {
+        let Self(stream, Handover(wanted)) = self;
+        if let Some(sender) = wanted.lock().take()
+            && let Ok(socket) = stream.as_fd().try_clone_to_owned()
+        {
+            sender.send(socket.into()).ok();
+        }
+    }
+}
 
 fn unless_closed(written: io::Result<usize>, length: usize) -> io::Result<usize> {
     written.or_else(|error| {

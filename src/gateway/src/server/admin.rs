@@ -183,6 +183,7 @@ fn add_services(out: &mut Scrape, table: &LiveTable) {
             let endpoint = &candidate.endpoint;
             let labels: [&dyn Display; 3] = [&service.key, &candidate.release, &endpoint.address];
             out.add(&metrics::INSTANCE_IN_FLIGHT, &labels, endpoint.in_flight() as f64);
+            out.add(&metrics::INSTANCE_WAITING, &labels, endpoint.fair_shares.waiting() as f64);
             out.add(&metrics::INSTANCE_EJECTED, &labels, f64::from(endpoint.is_ejected(now_ms)));
         }
     }

@@ -63,6 +63,8 @@ pub struct Tally {
     waiting_since: Option<Instant>,
     /// The sum of the attempt's earlier waits. It lacks the time spent waiting for the client.
     waited_us: u64,
+    /// Since when the request has waited for its turn, without that being noted as load.
+    queued_since: Option<Instant>,
     /// The attempt, until the metrics have counted it.
     attempt: Option<Attempt>,
     counted_as: Option<Ending>,
@@ -93,15 +95,11 @@ impl Tally {
         instance: Option<&Candidate>,
         request: RequestFacts,
     ) -> Self {
-        // Do not judge a request whose arm has no instances. Its targets may be cordoned or lost,
-        // which says nothing about the release. The gate on the targets detects crashes.
-        let judged = assignment.judged.filter(|(trial, user)| {
-            instance.is_some_and(|instance| trial.is_new(*user) == instance.is_new)
-        });
-        Self {
+        let mut tally = Self {
             request,
-            judged,
-            is_tester: assignment.wanted == Wanted::Preview,
+            judged: None,
+            is_tester: false,
+            queued_since: None,
             instance: None,
             failed_at: None,
             phase: Phase::Idle,
@@ -109,7 +107,20 @@ impl Tally {
             waited_us: 0,
             attempt: None,
             counted_as: None,
-        }
+        };
+        tally.assign(assignment, instance);
+        tally
+    }
+
+    /// Notes where the request belongs. That can change until its first attempt is sent.
+    pub fn assign(&mut self, assignment: Assignment, instance: Option<&Candidate>) {
+        self.end_queueing();
+        self.is_tester = assignment.wanted == Wanted::Preview;
+        // Do not judge a request whose arm has no instances. Its targets may be cordoned or lost,
+        // which says nothing about the release. The gate on the targets detects crashes.
+        self.judged = assignment.judged.filter(|(trial, user)| {
+            instance.is_some_and(|instance| trial.is_new(*user) == instance.is_new)
+        });
     }
 
     /// The record of a request that the gateway makes by itself. Like a tester's request, it counts
@@ -127,16 +138,45 @@ impl Tally {
         self.is_tester
     }
 
-    /// Starts the clock of an attempt.
+    /// Notes that the request waits in the gateway for its turn at `instance`.
+    ///
+    /// It waits for the other requests of its address, which says nothing about the release. The
+    /// exception is an address that stands for the users, such as a proxy. Its queue is the one
+    /// that a slow release causes, so the attempt's clock starts now.
+    pub fn queued(&mut self, instance: &Arc<Candidate>, now: Instant) {
+        if instance.meter.stands_for_users(self.request.source) {
+            self.begin(Arc::clone(instance), now);
+        } else {
+            self.queued_since.get_or_insert(now);
+        }
+    }
+
+    /// Ends a request that never got its turn. It fails only if its wait counts for the release.
+    pub fn got_no_turn(&mut self) {
+        if self.phase == Phase::AwaitingHeaders {
+            self.unanswered();
+        }
+    }
+
+    /// Starts the clock of an attempt, unless it has run for this release since [`Tally::queued`].
     pub fn begin(&mut self, instance: Arc<Candidate>, now: Instant) {
+        self.end_queueing();
+        let is_running = self.phase == Phase::AwaitingHeaders
+            && self.instance.as_ref().is_some_and(|earlier| earlier.release == instance.release);
         self.instance = Some(instance);
-        self.phase = Phase::AwaitingHeaders;
-        self.waiting_since = Some(now);
+        if !is_running {
+            self.phase = Phase::AwaitingHeaders;
+            self.waiting_since = Some(now);
+        }
     }
 
     /// Counts an exchange that hangs, or a stream that has stayed open. Returns the time until the
     /// next check, if one is needed.
     pub fn check(&mut self) -> Option<Duration> {
+        if self.queued_since.is_some() {
+            self.end_queueing();
+            self.queued_since = Some(Instant::now());
+        }
         if self.counted_as.is_some() || self.phase == Phase::Idle {
             return None;
         }
@@ -241,6 +281,15 @@ impl Tally {
         self.end(Ending::ClosedAtOnce);
     }
 
+    /// Notes the wait for a turn as load of the request's address.
+    fn end_queueing(&mut self) {
+        if let Some(since) = self.queued_since.take()
+            && let Some((trial, user)) = &self.judged
+        {
+            trial.note_load(*user, self.request.source, since.elapsed());
+        }
+    }
+
     fn current_wait_us(&self) -> u64 {
         let Some(since) = self.waiting_since else { return 0 };
         let for_client_us = self.request.upload.as_ref().map_or(0, |upload| upload.waited_us());
@@ -311,6 +360,7 @@ impl Tally {
 
 impl Drop for Tally {
     fn drop(&mut self) {
+        self.end_queueing();
         match self.phase {
             Phase::Idle => {}
             Phase::AwaitingHeaders => self.count(Ending::Abandoned),

@@ -6,14 +6,14 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use hyper::HeaderMap;
 use parking_lot::Mutex;
 use swell_analysis::{
-    Arm, Class, Ending, Familiarity, Fuse, Observation, Recorder, Route, Shares, Sources, User,
-    Weight,
+    Arm, Class, Ending, Familiarity, Floods, Fuse, Observation, Recorder, Route, Shares, Source,
+    Sources, User, Weight,
 };
 use swell_records::rollout::Split;
 use swell_system::clock::unix_ms;
@@ -26,6 +26,7 @@ use tokio::sync::Notify;
 
 use super::visitor::{IdSource, Visitor};
 use crate::{
+    clock,
     instances::pools::Wanted,
     telemetry::measure::{Meters, ReleaseMeter},
 };
@@ -60,6 +61,8 @@ pub struct LiveTrial {
     fuse: Arc<SharedFuse>,
     /// Whether outcomes count toward the fuse. A blown fuse stays blown either way.
     is_fuse_active: bool,
+    /// The load on the new release. A flood's backlog can outlast its bake, so bakes share this.
+    floods: Arc<Mutex<Floods>>,
     /// The old release's meter, whose profile is the standard for both releases.
     old: Arc<ReleaseMeter>,
     /// Those from before the trial, so that a stranger cannot become one by looking for the canary.
@@ -151,6 +154,7 @@ impl LiveTrial {
             bake,
             fuse: before.map_or_else(|| SharedFuse::new(meters), |before| Arc::clone(&before.fuse)),
             is_fuse_active: split.has_fuse && !split.is_irreversible && has_both_arms,
+            floods: before.map(|before| Arc::clone(&before.floods)).unwrap_or_default(),
             old: meters.of(service, &split.old),
             main_clients: match before {
                 Some(before) => before.main_clients,
@@ -224,12 +228,31 @@ impl LiveTrial {
         }
         familiarity.is_main_client = self.main_clients.contains(seen.source);
 
+        let waited = Duration::from_micros(seen.latency_us.unwrap_or_default());
+        self.note_load(user, seen.source, waited);
+
         if let Some(bake) = &self.bake {
             bake.recorder.lock().observe(user, seen, &familiarity, now_ms);
         }
         if self.is_fuse_active {
             self.record_for_fuse(user, seen, &familiarity);
         }
+    }
+
+    /// Notes that a request has waited, at an instance or for its turn in the gateway.
+    pub fn note_load(&self, user: User, source: Source, waited: Duration) {
+        if !self.is_new(user) {
+            return;
+        }
+        // Among a few addresses, one of them often has most of the load.
+        let is_usual = || self.main_clients.contains(source) || !self.old.has_many_sources();
+        self.floods.lock().note(source, waited.as_millis() as u64, clock::now_ms(), is_usual);
+    }
+
+    /// Whether a flood may have affected the new release within the last `period`.
+    fn was_flooded_within(&self, period: Duration) -> bool {
+        let since_ms = clock::now_ms().saturating_sub(period.as_millis() as u64);
+        self.floods.lock().has_effect_since(since_ms)
     }
 
     fn record_for_fuse(&self, user: User, seen: &Observation<'_>, familiarity: &Familiarity) {
@@ -243,6 +266,11 @@ impl LiveTrial {
 
         let is_new = self.is_new(user);
         let failed = familiarity.class_of(seen.ending) == Class::Failed;
+        // A blown fuse is final. Under a flood the judge decides, since it can repeat the bake.
+        if is_new && failed && self.was_flooded_within(Duration::ZERO) {
+            return;
+        }
+
         let is_pooled = failed && familiarity.has_many_sources;
         let witness = if is_pooled { User(seen.source.0.into()) } else { user };
         if self.fuse.record(witness, is_new, failed) {
@@ -260,6 +288,8 @@ impl LiveTrial {
     /// Everything measured so far.
     pub fn report(&self) -> TrialReport {
         let bake = self.bake.as_deref();
+        let mut report = bake.map(|bake| bake.recorder.lock().report()).unwrap_or_default();
+        report.is_flooded = bake.is_some_and(|bake| self.was_flooded_within(bake.began.elapsed()));
         TrialReport {
             service: self.service.clone(),
             rollout: self.rollout,
@@ -270,7 +300,7 @@ impl LiveTrial {
             ),
             is_fuse_blown: self.is_fuse_blown(),
             assets: TrialAssets { old: self.old_assets.read(), new: self.new_assets.read() },
-            report: bake.map(|bake| bake.recorder.lock().report()).unwrap_or_default(),
+            report,
         }
     }
 }

@@ -156,6 +156,16 @@ impl ReleaseMeter {
         self.0.lock().profile.main_clients()
     }
 
+    /// See [`Profile::stands_for_users`].
+    pub fn stands_for_users(&self, source: Source) -> bool {
+        self.0.lock().profile.stands_for_users(source)
+    }
+
+    /// See [`Profile::has_many_sources`].
+    pub fn has_many_sources(&self) -> bool {
+        self.0.lock().profile.has_many_sources()
+    }
+
     /// Counts since the gateway started.
     pub fn total(&self) -> Counts {
         self.0.lock().total.clone()

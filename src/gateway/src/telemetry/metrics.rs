@@ -39,6 +39,8 @@ swell_system::declare_metrics! {
 
     INSTANCE_IN_FLIGHT: GAUGE "swell_gateway_instance_in_flight" ["service", "release", "address"]
         "The number of requests and tunnels that are open to the instance.";
+    INSTANCE_WAITING: GAUGE "swell_gateway_instance_waiting" ["service", "release", "address"]
+        "The number of those requests that wait in the gateway, because their client has its fair share of the instance.";
     INSTANCE_EJECTED: GAUGE "swell_gateway_instance_ejected" ["service", "release", "address"]
         "1 if the gateway has ejected the instance from load balancing after failures, otherwise 0.";
 

@@ -2,6 +2,7 @@
 //! measures.
 
 mod affinity;
+mod floods;
 mod outcomes;
 mod skew;
 

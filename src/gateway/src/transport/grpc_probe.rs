@@ -39,7 +39,7 @@ pub async fn speaks_grpc(upstream: &Upstream, pools: &Pools) -> Option<bool> {
         }
 
         let mut tally = Tally::for_metrics_only();
-        match upstream.send(endpoint, &mut health_check(), &mut tally, Instant::now()).await {
+        match upstream.send(endpoint, &mut health_check(), &mut tally, None, Instant::now()).await {
             Ok(response) if !response.status().is_server_error() => {
                 let is_spoken = headers::is_grpc(response.headers());
                 endpoint.note_grpc(is_spoken);

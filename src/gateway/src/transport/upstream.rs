@@ -19,15 +19,22 @@ use hyper_util::{
 use parking_lot::Mutex;
 use tokio::{
     net::TcpStream,
+    sync::Semaphore,
     time::{Instant, Sleep, sleep, sleep_until, timeout},
 };
 
-use super::outgoing::{Outgoing, OutgoingBody};
+use super::{
+    abandoned::{Unanswered, WATCHED_MAX},
+    outgoing::{Outgoing, OutgoingBody},
+};
 use crate::{
-    clock::now_ms,
+    clock::{now_ms, now_us},
     config::Limits,
-    instances::{endpoint::Endpoint, retry::Failure},
-    protocol::{body::RequestBody, closing::Answerable},
+    instances::{endpoint::Endpoint, fair_share::Turn, retry::Failure},
+    protocol::{
+        body::RequestBody,
+        closing::{Answerable, Handover},
+    },
     split::tally::{FIRST_CHECK, Tally},
 };
 use swell_system::sockets::prepare;
@@ -47,6 +54,8 @@ const SWEEP_EVERY_MIN: Duration = Duration::from_millis(100);
 pub struct Upstream {
     limits: Limits,
     idle: Arc<IdleConnections>,
+    /// The places for connections whose requests were abandoned.
+    abandoned: Arc<Semaphore>,
     /// The client for gRPC, which needs HTTP/2 end to end. It uses prior knowledge, because there
     /// is no TLS to negotiate the version.
     grpc: Client<HttpConnector, RequestBody>,
@@ -67,6 +76,7 @@ struct Connection {
     /// One timer for all of the connection's requests, because postponing a timer is cheaper than
     /// starting one.
     deadline: Pin<Box<Sleep>>,
+    handover: Handover,
 }
 
 #[derive(Debug)]
@@ -108,12 +118,13 @@ impl Upstream {
         Self {
             limits,
             idle: Arc::new(IdleConnections { by_address: Mutex::default(), count_max, timeout }),
+            abandoned: Arc::new(Semaphore::new(WATCHED_MAX.div_ceil(threads))),
             grpc,
         }
     }
 
     /// Makes one attempt, starting at `now`. Returns the response as soon as its headers have
-    /// arrived.
+    /// arrived. The request's `turn` lasts until then, even if the attempt is dropped.
     ///
     /// # Errors
     /// The reason why no response arrived.
@@ -122,6 +133,7 @@ impl Upstream {
         endpoint: &Endpoint,
         outgoing: &mut Outgoing,
         tally: &mut Tally,
+        mut turn: Option<Turn>,
         now: Instant,
     ) -> Result<Response<Incoming>, Failure> {
         let due = now + self.limits.response_timeout.as_duration();
@@ -145,11 +157,17 @@ impl Upstream {
 
             connection.deadline.as_mut().reset(wait.first_check);
             let answer = connection.sender.try_send_request(outgoing.for_attempt(endpoint));
-            let mut error = match self
-                .in_time(answer, connection.deadline.as_mut(), &outgoing.body, &mut wait)
-                .await?
-            {
+            let unanswered =
+                Unanswered { turn, handover: &connection.handover, places: &self.abandoned };
+            let timer = connection.deadline.as_mut();
+            let answer = self.in_time(answer, timer, &outgoing.body, &mut wait).await?;
+            turn = unanswered.end();
+
+            let mut error = match answer {
                 Ok(response) => {
+                    if let Some(turn) = turn {
+                        turn.answered(now_us());
+                    }
                     self.idle.put_when_ready(address, connection);
                     return Ok(response);
                 }
@@ -191,15 +209,16 @@ impl Upstream {
             timeout(self.limits.connect_timeout.as_duration(), TcpStream::connect(address))
                 .await??;
         prepare(&stream, self.limits.idle())?;
+        let handover = Handover::default();
         let handshake = http1::Builder::new()
             .max_headers(ANSWER_HEADERS_MAX)
             .max_buf_size(BUFFER_BYTES_MAX)
-            .handshake(TokioIo::new(Answerable(stream)));
+            .handshake(TokioIo::new(Answerable(stream, handover.clone())));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         // The task's result can be ignored, because its errors also reach the affected request or
         // body.
         tokio::spawn(connection.with_upgrades());
-        Ok(Connection { sender, deadline: Box::pin(sleep_until(due)) })
+        Ok(Connection { sender, deadline: Box::pin(sleep_until(due)), handover })
     }
 
     /// Waits for `answer` until it is due, which is no earlier than `response_timeout` after the

@@ -1,5 +1,5 @@
-//! Chooses an instance, sends the request, and retries it if that is safe. Each attempt is counted
-//! for its instance, and noted in the request's tally.
+//! Chooses an instance, waits for the client's turn there, sends the request, and retries it if
+//! that is safe. Each attempt is counted for its instance, and noted in the request's tally.
 
 use std::{
     net::SocketAddr,
@@ -15,6 +15,8 @@ use crate::{
     config::Limits,
     instances::{
         balance::Candidate,
+        endpoint::InFlight,
+        fair_share::Turn,
         pools::Wanted,
         retry::{self, Failure},
     },
@@ -24,8 +26,14 @@ use crate::{
         own_answer::OwnAnswer,
     },
     routes::table::LiveService,
-    split::tally::{RequestFacts, Tally},
-    transport::outgoing::Outgoing,
+    split::{
+        tally::{RequestFacts, Tally},
+        trial::Assignment,
+    },
+    transport::{
+        outgoing::Outgoing,
+        turn::{self, NoTurn},
+    },
 };
 use swell_values::service::ServiceKey;
 
@@ -36,27 +44,37 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
     let mut tried: Vec<SocketAddr> = Vec::new();
     service.budget.earn();
 
-    // Each choice uses the current table, which may have changed while the body was read, or since
-    // the last attempt. A service whose instance is being replaced in place has none for a moment.
-    // The request waits out that gap, so that its user sees a slow answer instead of an error.
-    //
     // The tally keeps this first assignment through all retries. The judge must see one request of
     // one user, however many attempts it takes.
-    let (mut assignment, mut instance) =
-        proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, &tried);
-    if instance.is_none() && proxy.table.wait_out_gap(service, proxy.limits.restart_timeout).await {
-        (assignment, instance) =
-            proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, &tried);
-    }
+    let (assignment, mut instance) = choose(exchange, service, outgoing, &tried).await;
     let wanted = assignment.wanted;
     let facts = facts_of(exchange, outgoing, assignment.judged.is_some());
     let mut tally =
         Tally::new(assignment, instance.as_ref().map(|(candidate, _)| &**candidate), facts);
 
+    let mut turn_due = None;
     while let Some((candidate, in_flight)) = instance {
+        let taken = take_turn(exchange, service, outgoing, &candidate, &mut tally, &mut turn_due);
+        let turn = match taken.await {
+            Ok(turn) => turn,
+            Err(NoTurn::TimedOut) => {
+                tally.got_no_turn();
+                return Err(no_turn(&service.key, &proxy.limits));
+            }
+            Err(NoTurn::ChooseAgain) => {
+                drop(in_flight);
+                let (assignment, chosen) = choose(exchange, service, outgoing, &tried).await;
+                if tried.is_empty() {
+                    tally.assign(assignment, chosen.as_ref().map(|(candidate, _)| &**candidate));
+                }
+                instance = chosen;
+                continue;
+            }
+        };
+
         let now = Instant::now();
         tally.begin(Arc::clone(&candidate), now.into_std());
-        let sent = proxy.upstream.send(&candidate.endpoint, outgoing, &mut tally, now).await;
+        let sent = proxy.upstream.send(&candidate.endpoint, outgoing, &mut tally, turn, now).await;
         let candidate = exchange.instance.insert(candidate);
 
         // Any answer ends the attempts, even a 500: the application has seen the request, and its
@@ -108,9 +126,55 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
 
     // A request with a failed attempt has already counted against that release.
     if tried.is_empty() && wanted != Wanted::Preview {
+        tally.excused();
         proxy.meters.unserved(&service.key);
     }
     Err(no_instance(&service.key, wanted))
+}
+
+/// Chooses an instance from the current table, which may have changed while the request waited.
+///
+/// A service whose instance is being replaced in place has none for a moment. The request waits out
+/// that gap, so that its user sees a slow answer instead of an error.
+async fn choose(
+    exchange: &mut Exchange<'_>,
+    service: &mut Arc<LiveService>,
+    outgoing: &Outgoing,
+    tried: &[SocketAddr],
+) -> (Assignment, Option<(Arc<Candidate>, InFlight)>) {
+    let proxy = exchange.proxy;
+    let (assignment, instance) =
+        proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, tried);
+    if instance.is_none() && proxy.table.wait_out_gap(service, proxy.limits.restart_timeout).await {
+        return proxy.table.begin(service, &mut exchange.visitor, &outgoing.headers, tried);
+    }
+    (assignment, instance)
+}
+
+/// Waits until the client's address has room at `candidate`. The first wait sets `due` for all.
+///
+/// A gRPC call needs no turn. Calls share one connection, on which the instance limits them itself.
+async fn take_turn(
+    exchange: &mut Exchange<'_>,
+    service: &LiveService,
+    outgoing: &Outgoing,
+    candidate: &Arc<Candidate>,
+    tally: &mut Tally,
+    due: &mut Option<Instant>,
+) -> Result<Option<Turn>, NoTurn> {
+    if outgoing.is_grpc {
+        return Ok(None);
+    }
+    let queued = match turn::take(&candidate.endpoint, exchange.client.into()) {
+        Ok(turn) => return Ok(Some(turn)),
+        Err(queued) => queued,
+    };
+
+    let now = Instant::now();
+    let due = *due.get_or_insert(now + exchange.proxy.limits.response_timeout.as_duration());
+    tally.queued(candidate, now.into_std());
+    // Boxed, so that other requests need not move its large future.
+    Box::pin(queued.wait(due, tally, || service.is_replaced())).await.map(Some)
 }
 
 fn facts_of(exchange: &Exchange<'_>, outgoing: &Outgoing, is_judged: bool) -> RequestFacts {
@@ -176,6 +240,14 @@ fn no_instance(key: &ServiceKey, wanted: Wanted) -> OwnAnswer {
         }
         _ => format!("no instance of {key} is serving; try again in a second"),
     };
+    OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail)
+}
+
+fn no_turn(key: &ServiceKey, limits: &Limits) -> OwnAnswer {
+    let limit = limits.response_timeout;
+    let detail = format!(
+        "{key} was busy with other requests from your address for {limit} and nothing was sent; send fewer at once"
+    );
     OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail)
 }
 

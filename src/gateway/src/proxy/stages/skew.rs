@@ -17,7 +17,10 @@ use crate::{
     protocol::caching,
     proxy::exchange::{Answered, Exchange, Routed},
     split::{asset::Asset, tally::Tally},
-    transport::outgoing::{Outgoing, OutgoingBody},
+    transport::{
+        outgoing::{Outgoing, OutgoingBody},
+        turn,
+    },
 };
 
 /// Maximum number of further instances that one miss is sent to.
@@ -145,11 +148,18 @@ async fn ask(
     instance: &Arc<Candidate>,
     in_flight: InFlight,
 ) -> Option<Answered> {
-    let now = Instant::now();
     let mut tally = Tally::for_metrics_only();
+    let turn = match turn::take(&instance.endpoint, exchange.client.into()) {
+        Ok(turn) => turn,
+        Err(queued) => {
+            queued.wait(Instant::now() + ATTEMPT_TIMEOUT, &mut tally, || false).await.ok()?
+        }
+    };
+    let now = Instant::now();
     tally.begin(Arc::clone(instance), now.into_std());
 
-    let sending = exchange.proxy.upstream.send(&instance.endpoint, outgoing, &mut tally, now);
+    let sending =
+        exchange.proxy.upstream.send(&instance.endpoint, outgoing, &mut tally, Some(turn), now);
     let Ok(Ok(response)) = timeout(ATTEMPT_TIMEOUT, sending).await else {
         tally.unanswered();
         instance.endpoint.failed(now_ms());
