@@ -427,6 +427,7 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
         Evidence::Disturbed(Disturbance::Stall { targets: sample }) => {
             judgment::stall(&targets(sample))
         }
+        Evidence::Disturbed(Disturbance::Flood { service }) => judgment::flood(service.as_str()),
         Evidence::Process(found) => crate::processes::sentence(found, &compared.new),
         Evidence::Maintenance => judgment::MAINTENANCE.to_owned(),
         Evidence::TimedOutUnderLoad { failed } => format!(

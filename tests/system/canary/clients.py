@@ -2,6 +2,7 @@
 
 import http.client
 import random
+import socket
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -40,6 +41,23 @@ def stranger(page):
         if get("127.0.2.1", user, "/healthz") == page:
             get("127.0.2.1", user, "/?fail")
         time.sleep(0.01)
+
+
+def flood(page):
+    """Sends 500 requests at once to the release that serves `page`, and abandons them."""
+    user = next(user for user in range(1000, 9999) if get("127.0.2.1", user, "/healthz") == page)
+    request = f"GET /search HTTP/1.1\r\nhost: {HOST}\r\ncookie: swell_user={user}\r\n\r\n"
+    connections = []
+    for _ in range(500):
+        connections.append(socket.create_connection(("127.0.0.1", PORT), 60, ("127.0.2.1", 0)))
+        connections[-1].sendall(request.encode())
+    time.sleep(0.4)
+    for connection in connections:
+        connection.close()
+
+    began = time.monotonic()
+    assert get("127.0.1.1", user, "/") == page
+    assert time.monotonic() - began < 2, "the instance is still working off the flood"
 
 
 def grpc_calls():

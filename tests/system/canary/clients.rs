@@ -57,6 +57,29 @@ mod full {
     use serde_json::Value;
 
     use super::*;
+    use crate::{canary::shop::HOST, traffic::ask};
+
+    #[test]
+    fn flood_from_one_address_neither_stops_a_good_release_nor_its_users() {
+        require_root();
+        let (dev, mut shop) = Shop::on_targets(1);
+        let _crowd = Clients::start(&dev, &["crowd"]);
+        wait_for_traffic(&dev, "requests", 50);
+
+        let settings = "bake = '20s'\nwaves = ['100%']\ntraffic = ['25%']";
+        shop.push_changed(&dev, Behavior { delay_ms: 0, ..GOOD }, settings, |file| {
+            file.replace("VERSION =", "ONE_WORKER = '1'\nVERSION =")
+        });
+        shop.rollout_when(&dev, "users", |rollout| rollout["state"] == "canary-check");
+        dev.wait_until("the new release has users", |dev| {
+            ask(dev.gateway, HOST, "/healthz").is_ok_and(|answer| answer.1.trim() == shop.page())
+        });
+        let mut flood = Clients::start(&dev, &["flood", &shop.page()]);
+        assert!(flood.0.wait().unwrap().success());
+
+        let rollout = shop.ended(&dev);
+        assert_eq!(rollout["state"], "deployed", "{rollout:#}");
+    }
 
     fn wait_until_degraded(dev: &Dev) {
         dev.wait_until("the deployment is degraded", |dev| {

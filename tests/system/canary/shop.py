@@ -4,19 +4,20 @@ import os
 import random
 import signal
 import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 
 VERSION = os.environ["VERSION"]
 DELAY = float(os.environ["DELAY_MS"]) / 1000
 QUEUE = int(os.environ["QUEUE"])
 PREFIX = os.environ.get("PREFIX")
+HAS_ONE_WORKER = "ONE_WORKER" in os.environ
 failing = float(os.environ["FAILING"])
 probe_status = 200
 busy_until = 0
 
 
 class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
+    protocol_version = "HTTP/1.0" if HAS_ONE_WORKER else "HTTP/1.1"
     disable_nagle_algorithm = True
 
     def do_GET(self):
@@ -38,6 +39,8 @@ class Handler(BaseHTTPRequestHandler):
             probe_status = int(self.path.removeprefix("/probe/"))
         elif self.path == "/healthz":
             status = probe_status
+        elif self.path == "/search":
+            time.sleep(0.05)
         else:
             time.sleep(max(DELAY, busy_until - time.monotonic()))
             status = 500 if random.random() < failing else 200
@@ -53,8 +56,8 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-class Server(ThreadingHTTPServer):
-    request_queue_size = 128
+class Server(HTTPServer if HAS_ONE_WORKER else ThreadingHTTPServer):
+    request_queue_size = 1024
 
 
 Server((os.environ["ADDRESS"], int(os.environ["PORT"])), Handler).serve_forever()

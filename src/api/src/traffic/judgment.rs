@@ -364,6 +364,11 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
         Evidence::Disturbed(Disturbance::Stall { .. }) => {
             "look at the load, memory and disks of that machine, and resume once it answers".to_owned()
         }
+        Evidence::Disturbed(Disturbance::Flood { .. }) => {
+            "find the address in a gateway's access log, and resume once it has stopped or is \
+             blocked; list a proxy of yours in `trusted_proxies`"
+                .to_owned()
+        }
         Evidence::Process(found) => crate::processes::hint(found, rollout),
         Evidence::Maintenance => format!(
             "run `{}` before you resume; `swell deploy --now` needs no users",
@@ -401,6 +406,11 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
 /// Says that the machines with these `names` have stalled.
 pub(crate) fn stall(names: &str) -> String {
     format!("{names} stalled: the probes of both releases timed out there at the same time")
+}
+
+/// Says that the new release of `service` was flooded.
+pub(crate) fn flood(service: &str) -> String {
+    format!("one address made most of the load on the new release of service {service}")
 }
 
 /// The checks that a rollout waits for, as a phrase that follows "waits for".
@@ -578,6 +588,7 @@ pub fn event_sentence(event: &Event) -> Option<String> {
             data(DataKey::Gateway)
         ),
         (_, "target-stalled") => stall(data(DataKey::Target)),
+        (_, "flooded") => flood(data(DataKey::Service)),
         (_, "maintenance") => MAINTENANCE.to_owned(),
         (_, "gateways-silent") => {
             format!("no measurements come from gateway {}", data(DataKey::Gateway))

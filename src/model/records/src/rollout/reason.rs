@@ -260,6 +260,8 @@ pub enum Evidence {
 pub enum Disturbance {
     /// The probes of both releases timed out together on these targets.
     Stall { targets: TargetSample },
+    /// One address made most of the load of this service's new release.
+    Flood { service: ServiceName },
 }
 
 impl Disturbance {
@@ -267,6 +269,7 @@ impl Disturbance {
     pub const fn name(&self) -> &'static str {
         match self {
             Disturbance::Stall { .. } => "target-stalled",
+            Disturbance::Flood { .. } => "flooded",
         }
     }
 }

@@ -7,7 +7,7 @@ use swell_records::{
     fleet::{EnvironmentAction, EnvironmentEdit, FleetAction},
     gate::Gate,
     health::HealthState,
-    rollout::{Evidence, RolloutAction, RolloutState, Verdict},
+    rollout::{Disturbance, Evidence, PauseReason, RolloutAction, RolloutState, Verdict},
 };
 use swell_values::{
     ids::{GatewayId, ReleaseId},
@@ -412,6 +412,40 @@ fn blown_fuse_fails_the_rollout_during_a_bake_and_between_two() {
     }
     deploy.world.ok(action(&deploy, &readings(&deploy, &blown, 0), 0).unwrap());
     assert_eq!((deploy.head().state, deploy.traffic().as_str()), (RolloutState::RollingBack, "0%"));
+}
+
+/// The readings after `seconds` of `load`, of which one address made the most.
+fn flooded(deploy: &SecondDeploy, load: Load, seconds: u64) -> Readings {
+    let mut report = recorded(deploy, load, seconds);
+    report.report.is_flooded = true;
+    readings(deploy, &report, seconds)
+}
+
+#[test]
+fn flood_repeats_a_failed_bake_three_times_and_then_pauses_it() {
+    let mut deploy = baking("bake = '1m'");
+    for _ in 0..4 {
+        assert!(deploy.head().paused.is_none());
+        let round = deploy.split().rounds;
+        let repeat = action(&deploy, &flooded(&deploy, HALF_FAIL, 30), 30).unwrap();
+        deploy.world.ok(repeat);
+        assert!(deploy.head().paused.is_some() || deploy.split().rounds > round);
+        assert_eq!(action(&deploy, &flooded(&deploy, HALF_FAIL, 5), 5), None);
+    }
+
+    let flood = Evidence::Disturbed(Disturbance::Flood { service: name("web") });
+    assert_eq!(deploy.head().paused.unwrap().reason, PauseReason::Suspect(flood));
+}
+
+#[test]
+fn flood_does_not_hold_up_a_pass_or_excuse_the_next_bake() {
+    let mut deploy = baking("");
+    let passed = concluded(&deploy, &flooded(&deploy, FINE, 10), 10);
+    assert_eq!(passed.unwrap().0, Verdict::Pass);
+
+    let repeat = action(&deploy, &flooded(&deploy, HALF_FAIL, 5), 5).unwrap();
+    deploy.world.ok(repeat);
+    assert_eq!(judged(&deploy, HALF_FAIL, 5).unwrap().0, Verdict::Fail);
 }
 
 #[test]

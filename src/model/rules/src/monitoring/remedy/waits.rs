@@ -97,6 +97,10 @@ fn for_pause(rollout: &Rollout, reason: &PauseReason) -> Vec<Remedy> {
             let repair = targets.names.first().map(|name| Step::RepairTarget(name.clone()).into());
             repair.into_iter().chain([resume, abort]).collect()
         }
+        PauseReason::Inconclusive(Evidence::Disturbed(Disturbance::Flood { .. }))
+        | PauseReason::Suspect(Evidence::Disturbed(Disturbance::Flood { .. })) => {
+            vec![resume, abort]
+        }
         PauseReason::Inconclusive(_) | PauseReason::Suspect(Evidence::BothReleasesFail { .. })
             if is_first_miss =>
         {

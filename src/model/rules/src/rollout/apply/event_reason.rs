@@ -143,6 +143,9 @@ impl EventReason for Disturbance {
                 let names = Vec::from_iter(targets.names.iter().map(ToString::to_string));
                 event.data(DataKey::Target, names.join(", "));
             }
+            Disturbance::Flood { service } => {
+                event.data(DataKey::Service, service);
+            }
         }
     }
 }

@@ -5,6 +5,7 @@
 mod conclusion;
 mod custom;
 mod earlier;
+mod flood;
 mod review;
 mod traffic;
 
@@ -82,6 +83,7 @@ pub fn next_check<T: ReadTables>(
 
         let verdicts = verdicts_of(tables, rollout.id)?;
         let conclusion = traffic::conclude(&verdicts, rollout, split, elapsed, reading);
+        let conclusion = conclusion.map(|one| flood::excuse(one, Some(reading)));
         match review(tables, &deployment, rollout, elapsed, reading, conclusion)? {
             Reviewed::Wait => {}
             Reviewed::Conclude(conclusion) => concluded.push((Gate::Analysis, *conclusion)),
@@ -105,12 +107,12 @@ pub fn next_check<T: ReadTables>(
         else {
             continue;
         };
-        concluded.extend(
-            custom::conclude(rollout, settings, elapsed, reading)
-                .map(|conclusion| (*gate, conclusion)),
-        );
+        let conclusion = custom::conclude(rollout, settings, elapsed, reading);
+        let conclusion = conclusion.map(|one| flood::excuse(one, readings.traffic.as_ref()));
+        concluded.extend(conclusion.map(|conclusion| (*gate, conclusion)));
     }
 
+    concluded.retain(|(_, (_, evidence))| !flood::must_wait(rollout, elapsed, evidence));
     review_failures(tables, rollout, &mut concluded)?;
     concluded.retain(|(_, (verdict, _))| rollout.paused.is_none() || *verdict == Verdict::Fail);
     // A failure takes priority, so that a pause for another gate cannot delay it.
