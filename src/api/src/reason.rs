@@ -561,6 +561,7 @@ pub fn event_why(event: &Event) -> Option<String> {
     if let Some(sentence) = fleet_sentence(event)
         .or_else(|| crate::traffic::watch::event_sentence(event))
         .or_else(|| crate::access::secret::secret_sentence(event))
+        .or_else(|| crate::fleet::diagnosis::event_sentence(event))
         .or_else(|| crate::processes::event_sentence(event))
         .or_else(|| event_sentence(event))
         .or_else(|| judgment::event_sentence(event))

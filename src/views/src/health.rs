@@ -26,12 +26,15 @@ use swell_records::{
     tables::{ReadTables, TablesError},
 };
 use swell_rules::monitoring::{
-    failing_requests::Advice, health::DeploymentHealth, oversize, remedy::for_health,
+    diagnosis::{Cause, Diagnosis, WayBack},
+    health::{DeploymentHealth, answering},
+    oversize,
+    remedy::{for_cause, for_health},
 };
 use swell_values::ids::DeploymentId;
 
 use crate::{
-    advice,
+    diagnosis::{self, cause_view},
     services::service_health_view,
     targets::{name_of, target_set},
 };
@@ -60,7 +63,7 @@ pub fn health_view<T: ReadTables>(
     deployment: &Deployment,
     connected: &RoaringBitmap,
 ) -> Result<HealthView, TablesError> {
-    let health = DeploymentHealth::of(tables, deployment, connected)?;
+    let health = DeploymentHealth::of(tables, deployment, &answering(tables, connected)?)?;
     let healthy = health.count(TargetHealth::Healthy);
     let total = health.total();
     let mut services = Vec::new();
@@ -97,7 +100,7 @@ pub fn health_view<T: ReadTables>(
     }
     if let Some(FailingRequests { requests, errors, .. }) = health.failing {
         summary += &format!(
-            "; it fails its users, beginning with {} in one minute",
+            "; it fails its users, lately {} in one minute",
             judgment::failed_of(errors, requests)
         );
     }
@@ -107,9 +110,9 @@ pub fn health_view<T: ReadTables>(
     if let Some(oversize) = oversize::of_stable(tables, deployment, &health)? {
         summary += &format!("; {oversize}");
     }
-    let advice = if health.blames_release() { Some(Advice::of(tables, deployment)?) } else { None };
+    let Diagnosis { causes, warnings } = Diagnosis::of(tables, deployment, &health)?;
     let remedies = for_health(tables, deployment, &health)?;
-    let is_explained = health.failing.is_some() || !remedies.is_empty();
+    let view = |cause| Ok(cause_view(cause, &for_cause(tables, deployment, &health, cause)?));
     let versions = health.releases.iter().rev().map(|(release, of)| VersionView {
         release: release.to_string(),
         targets: of.targets,
@@ -118,10 +121,15 @@ pub fn health_view<T: ReadTables>(
     Ok(HealthView {
         state: Open::Known(health.state()),
         summary,
-        hint: if is_explained { advice::hint(advice.as_ref(), &remedies) } else { None },
+        hint: diagnosis::hint(causes.first(), &remedies),
         remedies: remedy::views(&remedies),
         services,
-        blames_release: advice == Some(Advice::RollBack),
+        causes: causes.iter().map(view).collect::<Result<_, TablesError>>()?,
+        warnings: warnings.iter().map(view).collect::<Result<_, TablesError>>()?,
+        blames_release: matches!(
+            causes.first(),
+            Some(Cause::Release { way_back: WayBack::Open, .. })
+        ),
         total,
         healthy,
         starting,

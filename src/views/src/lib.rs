@@ -2,13 +2,13 @@
 //! `api`, which clients share. A view decides nothing.
 
 pub mod accessory;
-mod advice;
 pub mod build;
 pub mod build_reason;
 mod calls;
 pub mod condition;
 pub mod data;
 pub mod detachment;
+mod diagnosis;
 pub mod distribution;
 pub mod domain;
 pub mod fleet;

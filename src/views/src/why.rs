@@ -12,13 +12,17 @@ use swell_rules::rollout::blame::targets_to_blame;
 
 use crate::health::health_view;
 
-/// The health of the deployment of an ended `rollout`, unless a later rollout has taken its place.
-/// Its remedies are then the way on from that rollout.
+/// The health of the deployment of `rollout`, if its remedies are the way on from that rollout:
+/// either no other rollout has followed, or it is running and the deployment has a diagnosis.
 pub fn health_since<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
 ) -> Result<Option<HealthView>, TablesError> {
     let deployment = Deployment::load(tables, &rollout.deployment_id())?;
+    if deployment.rollout == Some(rollout.id) {
+        let health = health_view(tables, &deployment, &connected(tables)?)?;
+        return Ok((!health.causes.is_empty()).then_some(health));
+    }
     let is_last = deployment.history.first().is_some_and(|last| last.rollout == rollout.id);
     if !is_last || deployment.open_rollouts().next().is_some() {
         return Ok(None);

@@ -87,6 +87,32 @@ fn drained_service_is_down_and_its_refused_requests_count() {
 }
 
 #[test]
+fn first_page_for_a_machine_that_falls_silent_names_it_and_advises_no_rollback() {
+    require_root();
+    let cluster = OnCall::start(small());
+    let client = cluster.client();
+    let repo = pipeline(&client);
+    repo.write("cut_off.py", include_str!("cut_off.py"));
+    repo.write("swell.toml", CUT_OFF_FILE).commit("cut every body off");
+    repo.push(&client, "hello");
+    assert_eq!(client.ended_rollout("hello", 0)["state"], "deployed");
+
+    // The failures follow a deploy, so only the silence of the agent speaks for the release.
+    cluster.servers.pause("web-1");
+    let users = Traffic::start(client.gateway, HOST, 1);
+    client.wait_until("it is paged", |_| cluster.pages_of("requests-failing", "begun") > 0);
+    let health = deployment(&client)["health"].take();
+    cluster.servers.resume("web-1");
+    users.stop();
+
+    let page = cluster.pages()[0].to_string();
+    assert!(page.contains("web-1 does not answer"), "{page}");
+    assert!(!page.contains("swell rollback"), "{page}");
+    assert_eq!(health["state"], "unknown");
+    assert_eq!(health["causes"][0]["kind"], "targets-away");
+}
+
+#[test]
 fn lost_gateways_are_reported_until_they_return_or_are_removed() {
     require_root();
     let cluster = OnCall::start(small().with_short_graces());

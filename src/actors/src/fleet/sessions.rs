@@ -266,6 +266,12 @@ impl Sessions {
         self.agents.others.full_disks().await
     }
 
+    /// The targets whose agents owe any server the answer to a heartbeat. Each of `suspects` gets
+    /// one now.
+    pub(crate) async fn silent_targets(&self, suspects: RoaringBitmap) -> RoaringBitmap {
+        self.agents.others.silent_targets(suspects).await
+    }
+
     /// The certificate files that expire soon, by the names of the gateways of all servers.
     pub(crate) async fn expiring_files(&self) -> BTreeMap<String, ExpiringFile> {
         self.agents.others.expiring_files().await

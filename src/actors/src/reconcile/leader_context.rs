@@ -311,6 +311,7 @@ pub(crate) mod tests {
                 count: finding.count,
                 detail: None,
                 remedy: String::new(),
+                cause: None,
             },
             snapshots: snapshots_in(&content),
             content,

@@ -7,6 +7,9 @@ use swell_records::fleet::observation::TargetFailure;
 use swell_values::{ids::DeploymentId, units::Timestamp};
 use swell_wire::desired::DesiredTarget;
 
+/// Interval at which the output of a slow instance is read. Each change of it causes a report.
+const EARLY_OUTPUT_EVERY_MS: u64 = 15_000;
+
 /// The time of the last round of healing of `deployment`, if that round includes this target.
 pub(crate) fn healing_of(desired: &DesiredTarget, deployment: &DeploymentId) -> Option<Timestamp> {
     let healing = desired.deployments.get(deployment)?.healing.as_ref()?;
@@ -25,7 +28,29 @@ impl Pipeline {
     /// The problem to report while an instance is slow to pass its first probe.
     pub(super) fn slow_start(&self) -> Option<TargetFailure> {
         let instance = decide::slow_starter(&self.view())?;
-        let answer = self.last.get(&instance.id)?.probe.as_ref()?;
-        Some(failure_details::slow_start(instance, answer))
+        let last = self.last.get(&instance.id)?;
+        let output = last.early_output.as_ref().map_or(&[][..], |(output, _)| output);
+        Some(failure_details::slow_start(instance, last.probe.as_ref()?, output))
+    }
+
+    /// When the output of an instance that is slow to start should be read again.
+    pub(super) fn early_output_due_at(&self) -> Option<u64> {
+        let instance = decide::slow_starter(&self.view())?;
+        let read = self.last.get(&instance.id).and_then(|last| last.early_output.as_ref());
+        Some(read.map_or(0, |(_, at)| at.saturating_add(EARLY_OUTPUT_EVERY_MS)))
+    }
+
+    /// Reads that output if it is due. The rollout's deadline may come before the instance's own
+    /// timeout, and the report of the slow start is then the only one.
+    pub(super) async fn read_early_output(&mut self) {
+        let now = self.context.now();
+        if self.early_output_due_at().is_none_or(|due_at| due_at > now) {
+            return;
+        }
+        let Some(instance) = decide::slow_starter(&self.view()).cloned() else { return };
+        let dir = self.dir_of(&instance);
+        let read = tokio::task::spawn_blocking(move || failure_details::output_tail(&dir)).await;
+        self.last.entry(instance.id).or_default().early_output =
+            Some((read.unwrap_or_default(), now));
     }
 }

@@ -193,7 +193,9 @@ pub(crate) async fn run(
     }
 
     loop {
+        deployment.read_early_output().await;
         let wake_at = deployment.reconcile(&stop).await;
+        let wake_at = wake_at.into_iter().chain(deployment.early_output_due_at()).min();
         let now = deployment.context.now();
         let pause = wake_at.map(|at| Duration::from_millis(at.saturating_sub(now)));
         tokio::select! {

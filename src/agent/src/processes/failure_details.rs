@@ -11,7 +11,7 @@ use crate::{
     decide::Fault,
     state::journal::Instance,
 };
-use swell_records::fleet::observation::{InstanceWarning, TargetFailure};
+use swell_records::fleet::observation::{InstanceWarning, OUT_OF_MEMORY, TargetFailure};
 use swell_sandbox::{
     shim::{ExitRecord, Outcome},
     spool::SpoolReader,
@@ -46,6 +46,8 @@ pub(crate) struct LastSeen {
     pub refusal: Option<Refusal>,
     /// The tail of the instance's output.
     pub output: Vec<u8>,
+    /// The same while the instance is slow to start, with the monotonic time at which it was read.
+    pub early_output: Option<(Vec<u8>, u64)>,
     pub warnings: Vec<InstanceWarning>,
 }
 
@@ -112,7 +114,7 @@ pub(crate) fn exit_text(record: &ExitRecord) -> String {
     match &record.outcome {
         Outcome::Exited(code) => format!("exit {code}"),
         Outcome::Signaled(number) if record.oom_killed => {
-            format!("signal {number} (out of memory)")
+            format!("signal {number} ({OUT_OF_MEMORY})")
         }
         Outcome::Signaled(number) => match Signal::try_from(*number) {
             Ok(signal) => format!("signal {number} ({signal})"),
@@ -146,15 +148,18 @@ pub(crate) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> 
 }
 
 /// Builds the report on an instance that still has time to pass its first probe.
-pub(crate) fn slow_start(instance: &Instance, answer: &str) -> TargetFailure {
+pub(crate) fn slow_start(instance: &Instance, answer: &str, output: &[u8]) -> TargetFailure {
     let Instance { service, release, .. } = instance;
     let result = without_output(answer);
     let reason = format!("no probe of service {service} of {release} has passed yet: {result}");
+    let hint =
+        hint_of_output(instance, output).unwrap_or_else(|| hint_of_answer(answer).to_owned());
     TargetFailure {
         service: Some(service.clone()),
         missing_data: None,
         probe: Some(with_output(answer)),
-        ..failure_without_instance(reason, hint_of_answer(answer).to_owned())
+        output: short(output),
+        ..failure_without_instance(reason, hint)
     }
 }
 

@@ -187,6 +187,9 @@ pub fn summary(event: &Event) -> String {
             format!("{pipeline} began to fail its users in {name}")
         }
         EventKind::EnvironmentRequestsRecovered => format!("{pipeline} recovered in {name}"),
+        EventKind::EnvironmentMemoryExhausted | EventKind::EnvironmentJobBroken => {
+            format!("{pipeline} has a warning in {name}")
+        }
         EventKind::ConditionBegun | EventKind::ConditionWorsened => {
             data(DataKey::Summary).to_owned()
         }

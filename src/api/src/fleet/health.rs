@@ -8,7 +8,10 @@ use swell_records::{
 };
 use utoipa::ToSchema;
 
-use super::{failure::FailedTargetView, services::ServiceHealthView, targets::TargetSet};
+use super::{
+    diagnosis::CauseView, failure::FailedTargetView, services::ServiceHealthView,
+    targets::TargetSet,
+};
 use crate::{open::Open, remedy::RemedyView};
 
 /// Current health of a pipeline in an environment. Each target is counted in one of `healthy`,
@@ -20,13 +23,19 @@ pub struct HealthView {
     pub state: Open<HealthState>,
     /// The overall health, in a phrase.
     pub summary: String,
-    /// What to do if the deployment is not healthy or cannot move on, in a sentence.
+    /// The likeliest cause and what to do, if the deployment is not healthy or cannot move on.
     pub hint: Option<String>,
     /// The remedies that `hint` names, best first. None if the deployment only needs time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remedies: Vec<RemedyView>,
-    /// Whether the release itself looks broken, so that a rollback may help. False if targets are
-    /// only unreachable, or if an irreversible release is in the way.
+    /// The diagnosis: why requests or instances fail, or instances are missing. The likeliest
+    /// cause is first, and `hint` begins with it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub causes: Vec<CauseView>,
+    /// What is wrong although users may not notice, such as a memory kill or a failing job.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<CauseView>,
+    /// Whether the likeliest cause is the release, and a rollback could leave it.
     pub blames_release: bool,
     /// The instances of each service, by name.
     #[serde(default)]
@@ -40,7 +49,7 @@ pub struct HealthView {
     pub starting: TargetSet,
     /// Targets on which a service crashes, fails its probes or does not start.
     pub unhealthy: TargetSet,
-    /// Targets whose agents are not connected.
+    /// Targets whose agents are not connected, or do not answer.
     pub unreachable: TargetSet,
     /// Number of times that the current instances were restarted after their processes exited.
     pub restarts: u64,

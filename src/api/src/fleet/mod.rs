@@ -2,6 +2,7 @@
 
 pub mod accessory;
 pub mod detachment;
+pub mod diagnosis;
 pub mod distribution;
 pub mod failure;
 pub mod health;

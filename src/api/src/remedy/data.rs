@@ -12,6 +12,10 @@ pub(super) fn words(remedy: &DataRemedy) -> Words {
         DataRemedy::Restore { volume, to } => {
             run("restore the newest copy of the data", command("restore", volume) + &to_option(to))
         }
+        DataRemedy::RestoreBefore { volume, rollout } => {
+            let arguments = format!("{} --before {rollout}", command("restore", volume));
+            run("restore the earlier data", arguments)
+        }
         DataRemedy::Move { volume, to } => {
             run("move the data", command("move", volume) + &to_option(to))
         }

@@ -119,6 +119,8 @@ pub(super) fn outside(step: &Step) -> Words {
         Step::RepairTarget(target) => say(format!("remove the cause of the failure on {target}")),
         Step::StartGateway => say("start one of the gateways that `swell gateway ls` lists"),
         Step::FindSharedCause => say("look for a shared cause"),
+        Step::CheckDependencies => say("check what it depends on, such as a database"),
+        Step::RaiseMemoryLimit(service) => say(format!("raise `limits.memory` of {service}")),
         Step::StopAgent(target) => say(format!(
             "stop its agent first; its instances keep running, unless `swell fleet drain {target}` \
              stopped them"

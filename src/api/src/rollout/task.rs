@@ -299,6 +299,8 @@ mod tests {
             cron: "* * * * *".into(),
             time_zone: "UTC".into(),
             served_until: Timestamp(0),
+            worked_on: None,
+            failed: None,
         };
         history.schedules.insert("dump".into(), schedule);
         history.runs.push((TaskId(5), "dump".into()));

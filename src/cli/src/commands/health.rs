@@ -4,7 +4,7 @@
 use super::or_dash;
 use crate::{context::Context, follow::failed_targets, human, output::table, traffic};
 use swell_api::{
-    fleet::{DeploymentView, targets::TargetSet},
+    fleet::{DeploymentView, health::HealthView, targets::TargetSet},
     traffic::watch::WatchState,
 };
 use swell_records::rollout::RolloutState;
@@ -144,9 +144,29 @@ fn stuck_lines(deployment: &DeploymentView) -> String {
     format!("\n{rollout} of {pipeline} in {environment} needs a person\n{}", hint_line(deployment))
 }
 
-/// A state that only a newer server knows may be a failure, so it counts too.
+/// A state that only a newer server knows may be a failure, so it counts too. So does a start that
+/// has a diagnosis.
 fn is_broken(deployment: &DeploymentView) -> bool {
-    deployment.health.state.known().is_none_or(|state| state.is_broken())
+    let health = &deployment.health;
+    health.state.known().is_none_or(|state| state.is_broken()) || !health.causes.is_empty()
+}
+
+/// A line for each warning of a diagnosis, with its hint below. `subject` begins each.
+pub fn warning_lines(subject: &str, health: &HealthView) -> String {
+    let mut out = String::new();
+    for warning in &health.warnings {
+        out += &format!("warning: {subject}{}\n", warning.summary);
+        out.extend(warning.hint.iter().map(|hint| format!("  hint: {hint}\n")));
+    }
+    out
+}
+
+fn warnings_paragraph(deployment: &DeploymentView) -> String {
+    let DeploymentView { pipeline, environment, health, .. } = deployment;
+    if health.warnings.is_empty() {
+        return String::new();
+    }
+    format!("\n{}", warning_lines(&format!("{pipeline} in {environment}: "), health))
 }
 
 /// A few lines about each deployment that is broken or whose first deploy failed, to print below a
@@ -170,6 +190,7 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
         out += &format!("\n{lines}");
     }
     out.extend(deployments.iter().map(stuck_lines));
+    out.extend(deployments.iter().map(warnings_paragraph));
     out.extend(deployments.iter().map(watch_lines));
     out.extend(deployments.iter().map(maintenance_lines));
     out.extend(deployments.iter().map(kept_domains_lines));
@@ -257,6 +278,10 @@ pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
         out += &format!("  detached: {}\n", detached.summary);
     }
     out += &hint_line(deployment);
+    for cause in health.causes.iter().skip(1) {
+        out += &format!("  also: {}\n", cause.summary);
+    }
+    out += &warning_lines("", health);
     out += watch_lines(deployment).trim_start();
     out += maintenance_lines(deployment).trim_start();
     out += hold_lines(deployment).trim_start();

@@ -127,6 +127,7 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
         rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()),
         once,
     );
+    out.extend(rollout.health.iter().map(|now| health::warning_lines("", now)));
     for warning in traffic::warnings(rollout) {
         out += &format!("{warning}\n");
     }

@@ -200,7 +200,12 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
     // The previous release gets no traffic any more, so its errors must not count.
     let replaced = RecentTraffic { release: "shop@1".parse().ok(), ..recent };
     server.sessions.recent.lock().unwrap().add(&replaced);
-    let failing = Some(FailingRequests { requests: 471, errors: 245, fault: Default::default() });
+    let failing = Some(FailingRequests {
+        requests: 471,
+        errors: 245,
+        fault: Default::default(),
+        ..Default::default()
+    });
     server
         .apply(EnvironmentAction::RecordFailingRequests {
             name: name("production"),
@@ -220,7 +225,7 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
         why["summary"]
             .as_str()
             .unwrap()
-            .contains("it fails its users, beginning with 245 of 471 requests (52%)"),
+            .contains("it fails its users, lately 245 of 471 requests (52%)"),
         "{}",
         why["summary"]
     );

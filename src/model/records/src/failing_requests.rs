@@ -2,15 +2,30 @@
 
 use serde::{Deserialize, Serialize};
 use swell_analysis::Figures;
+use swell_values::units::Timestamp;
 
-/// The request counts of a deployment for the minute in which its requests began to fail.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The request counts of a recent minute in which a deployment failed its users. They are replaced
+/// when the share of errors has clearly changed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailingRequests {
     pub requests: u64,
     /// Requests that got a status from 500 to 599, no answer, or a broken body.
     pub errors: u64,
     #[serde(default)]
     pub fault: RequestFault,
+    /// When the failures began. None in a record of version 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// When an outage last explained the failures, while its errors may still be in the counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage_at: Option<Timestamp>,
+}
+
+impl FailingRequests {
+    /// The requests and their errors.
+    pub const fn rate(&self) -> FailureRate {
+        FailureRate { requests: self.requests, errors: self.errors }
+    }
 }
 
 /// Where the errors of a deployment come from.

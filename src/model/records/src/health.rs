@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
+use swell_values::{
+    ids::{ReleaseId, ServiceName},
+    units::{ByteSize, Timestamp},
+};
 use utoipa::ToSchema;
 
 use crate::fleet::{ObservedTargets, chunk::TargetChunk};
@@ -86,4 +90,14 @@ impl HealthState {
     pub const fn is_broken(self) -> bool {
         matches!(self, Self::Degraded | Self::Down | Self::Unknown)
     }
+}
+
+/// The kill of an instance for lack of memory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemoryKill {
+    pub release: ReleaseId,
+    pub service: ServiceName,
+    /// The service's `limits.memory`, if it has one.
+    pub limit: Option<ByteSize>,
+    pub at: Timestamp,
 }

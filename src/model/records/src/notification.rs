@@ -11,6 +11,7 @@ use swell_values::{
 };
 
 use crate::{
+    condition::ConditionKind,
     event::{DataKey, Event, EventKind},
     rollout::Purpose,
     tables::{Key, Record, Table, key},
@@ -53,7 +54,7 @@ pub enum Topic {
     FailedTask,
     /// A rollout has deployed its release.
     Deploy,
-    /// A new release's processes look worse, but its rollout continues.
+    /// A release's processes or jobs look worse, and nothing is changed because of it.
     Warning,
     /// A condition began, became worse, or ended.
     Condition,
@@ -108,6 +109,15 @@ impl Topic {
             EventKind::TaskFailed | EventKind::TaskUnknown if !says(DataKey::Task, "run") => {
                 &[Self::FailedTask]
             }
+            // The condition comes a few seconds after `EnvironmentRequestsFailing`, with the cause.
+            EventKind::ConditionBegun | EventKind::ConditionWorsened
+                if says(DataKey::Kind, ConditionKind::RequestsFailing.name()) =>
+            {
+                &[Self::Condition, Self::FailingRequests]
+            }
+            EventKind::EnvironmentMemoryExhausted | EventKind::EnvironmentJobBroken => {
+                &[Self::Warning]
+            }
             EventKind::ConditionBegun
             | EventKind::ConditionWorsened
             | EventKind::ConditionEnded => &[Self::Condition],
@@ -115,8 +125,7 @@ impl Topic {
             EventKind::RolloutDeployed => &[Self::Deploy],
             EventKind::RolloutWatchFailed => &[Self::Rollback],
             EventKind::RolloutRecheckHeld => &[Self::Approval],
-            EventKind::EnvironmentRequestsFailing
-            | EventKind::RolloutRecheckEnded
+            EventKind::RolloutRecheckEnded
             | EventKind::RolloutRecheckSkipped
             | EventKind::FlagSuspected => &[Self::FailingRequests],
             _ => &[],

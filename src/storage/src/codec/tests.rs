@@ -368,6 +368,7 @@ fn print_golden() {
         summary: "it is full".into(),
         detail: None,
         remedy: "add space".into(),
+        cause: None,
     };
 
     world.ok(ClusterAction::RecordConditions { present: vec![condition], ended: Vec::new() });

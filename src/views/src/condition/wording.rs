@@ -17,7 +17,6 @@ use swell_records::{
 use swell_rules::monitoring::condition::DataProblem;
 use swell_rules::monitoring::{
     condition::{Cause, Finding},
-    failing_requests::Advice,
     health::ServiceHealth,
 };
 use swell_values::{
@@ -27,9 +26,8 @@ use swell_values::{
 };
 
 use crate::{
-    advice,
     detachment::{detachment_view, stopped_jobs},
-    members,
+    diagnosis, members,
 };
 
 const UNREACHABLE_REMEDY: &str =
@@ -56,8 +54,9 @@ impl Wording {
 /// Puts `finding` into words, at the wall-clock time `now`.
 pub fn describe(finding: Finding, now: Timestamp) -> Condition {
     let Wording { summary, detail, remedy } = wording(&finding, now);
+    let cause = finding.notified_cause();
     let Finding { id, kind, subject, pipeline, count, .. } = finding;
-    Condition { id, kind, subject, pipeline, count, summary, detail, remedy }
+    Condition { id, kind, subject, pipeline, count, summary, detail, remedy, cause }
 }
 
 fn of_old_copy(deployment: &DeploymentId, copy: &OldCopy) -> Wording {
@@ -153,9 +152,9 @@ fn reduced_isolation(targets: &str) -> Wording {
     .detail("a release's probe can read the secrets of other instances of its deployment")
 }
 
-/// The words for the remedies of `finding`, after the cause that `advice` names.
-fn steps(finding: &Finding, advice: Option<&Advice>) -> String {
-    let hint = advice::hint(advice, &finding.remedies);
+/// The words for the remedies of `finding`, after its diagnosed cause.
+fn steps(finding: &Finding) -> String {
+    let hint = diagnosis::hint(finding.diagnosed.as_ref(), &finding.remedies);
     hint.unwrap_or_else(|| remedy::hint(&[Wait::Nothing.into()]))
 }
 
@@ -164,36 +163,34 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
         Cause::Service { deployment, name, health } => service(finding, deployment, name, health),
         Cause::InstancesFailing { deployment, targets } => Wording::new(
             format!("{} fails on {}", named(deployment), reason::targets(targets)),
-            steps(finding, None),
+            steps(finding),
         ),
         Cause::NoGateway { deployment } => Wording::new(
             format!("No gateway of {} is connected", named(deployment)),
-            steps(finding, None),
+            steps(finding),
         )
         .detail("users may not reach it at all"),
-        Cause::RequestsFailing { deployment, failing, advice } => {
+        Cause::RequestsFailing { deployment, failing } => {
             let failed = judgment::failed_of(failing.errors, failing.requests);
-            Wording::new(
-                format!("{} fails its users", named(deployment)),
-                steps(finding, Some(advice)),
-            )
-            .detail(format!("{failed} failed in one minute"))
+            Wording::new(format!("{} fails its users", named(deployment)), steps(finding))
+                .detail(format!("{failed} failed in one minute"))
+        }
+        Cause::Warning { deployment } => {
+            Wording::new(format!("{} has a warning", named(deployment)), steps(finding))
         }
         Cause::TrafficHeld { deployment, cause } => Wording::new(
             format!("Half of the users of {} stay on the old release", named(deployment)),
-            steps(finding, None),
+            steps(finding),
         )
         .detail(watch::cause_of(cause.name())),
         Cause::FirstDeployFailed {
             deployment: DeploymentId { pipeline, environment },
             rollout,
-        } => {
-            Wording::new(format!("{pipeline} does not run in {environment}"), steps(finding, None))
-                .detail(format!("its first deploy, of {}, did not succeed", rollout.release))
-        }
+        } => Wording::new(format!("{pipeline} does not run in {environment}"), steps(finding))
+            .detail(format!("its first deploy, of {}, did not succeed", rollout.release)),
         Cause::Detached(comparison) => {
             let DetachmentView { summary, hint, .. } =
-                detachment_view(comparison, advice::hint(None, &finding.remedies));
+                detachment_view(comparison, diagnosis::hint(None, &finding.remedies));
             let jobs = stopped_jobs(comparison).map(|jobs| format!(", so {jobs}"));
             let name = named(&comparison.deployment);
             Wording::new(format!("{name} is detached{}", jobs.unwrap_or_default()), hint)
@@ -218,11 +215,11 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
         Cause::OldCopy { deployment, copy } => of_old_copy(deployment, copy),
         Cause::Data { volume, target, problem } => {
             let (summary, detail) = of_data(volume, target, problem);
-            Wording::new(summary, steps(finding, None)).detail(detail)
+            Wording::new(summary, steps(finding)).detail(detail)
         }
         Cause::TooManyVolumes { deployment, service, most } => Wording::new(
             format!("Service {service} of {} gets no snapshots", named(deployment)),
-            steps(finding, None),
+            steps(finding),
         )
         .detail(format!("it has data on more than {most} targets")),
         Cause::IsolationReduced(targets) => reduced_isolation(&reason::targets(targets)),
@@ -332,7 +329,7 @@ fn service(
     if finding.count > 1 {
         detail += &format!("; {} services lack instances", finding.count);
     }
-    Wording::new(format!("Service {name} of {} {state}", named(deployment)), steps(finding, None))
+    Wording::new(format!("Service {name} of {} {state}", named(deployment)), steps(finding))
         .detail(detail)
 }
 

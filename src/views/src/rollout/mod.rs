@@ -35,7 +35,7 @@ use swell_rules::{
 };
 
 use crate::{
-    advice,
+    diagnosis,
     health::health_after,
     targets::{name_of, target_set},
     watch::watch_view,
@@ -91,7 +91,7 @@ pub fn full_rollout<T: ReadTables>(
 ) -> Result<RolloutView, TablesError> {
     let remedies = remedies_of_wait(tables, rollout, wait.as_ref())?;
     let mut view = RolloutView::brief(rollout, wait);
-    view.hint = advice::hint(None, &remedies);
+    view.hint = diagnosis::hint(None, &remedies);
     view.remedies = remedy::views(&remedies);
     view.health = health_after(tables, rollout)?;
     if rollout.state == RolloutState::Deployed {

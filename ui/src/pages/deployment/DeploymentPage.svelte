@@ -130,6 +130,9 @@
           hint={health.hint}
           remedies={health.remedies}
         />{/if}
+      {#each health.warnings ?? [] as warning (warning.summary)}
+        <Notice text={warning.summary} hint={warning.hint} remedies={warning.remedies} />
+      {/each}
       <WatchNotice of={deployment} />
       {#if deployment.flag_warning}<Notice text={deployment.flag_warning.summary} hint={deployment.flag_warning.hint} />{/if}
       {#if deployment.detached}

@@ -64,6 +64,8 @@ enum Question {
     /// Asks for the spread of this rollout, or of the newest ones.
     Spreads(Option<RolloutId>),
     FullDisks,
+    /// Asks for the silent targets, and for a heartbeat to these.
+    Silent(RoaringBitmap),
     ExpiringFiles,
     Processes {
         query: ProcessQuery,
@@ -80,6 +82,7 @@ enum PeerReply {
     BakeSeries(Vec<SeriesPoint>),
     Spreads(BTreeMap<RolloutId, Spread>),
     FullDisks(RoaringBitmap),
+    Silent(RoaringBitmap),
     ExpiringFiles(BTreeMap<String, ExpiringFile>),
     Processes(ProcessReports),
     LeaseExpired,
@@ -207,6 +210,18 @@ impl OtherServers {
         targets
     }
 
+    /// The silent targets, among the agents of this server and of all responsive servers. See
+    /// [`SessionTable::silent`].
+    pub async fn silent_targets(&self, suspects: RoaringBitmap) -> RoaringBitmap {
+        let mut targets = self.agents.silent(&suspects);
+        for answer in self.ask_all(&Question::Silent(suspects)).await {
+            if let PeerReply::Silent(others) = answer {
+                targets |= others;
+            }
+        }
+        targets
+    }
+
     /// The certificate files that expire soon, at the gateways of this server and of all responsive
     /// servers.
     pub async fn expiring_files(&self) -> BTreeMap<String, ExpiringFile> {
@@ -260,6 +275,7 @@ impl OtherServers {
                 PeerReply::Processes(self.processes.poll(&self.agents, &query, &targets))
             }
             Question::FullDisks => PeerReply::FullDisks(self.agents.full_disks()),
+            Question::Silent(suspects) => PeerReply::Silent(self.agents.silent(&suspects)),
             Question::ExpiringFiles => PeerReply::ExpiringFiles(self.gateways.expiring_files()),
             Question::BakeSeries(key) => PeerReply::BakeSeries(self.series.of(&key)),
             Question::Spreads(rollout) => {

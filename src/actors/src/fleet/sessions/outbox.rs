@@ -73,6 +73,9 @@ impl Slots {
     }
 }
 
+/// A tick that is never in the past.
+const NOT_ASKED: u32 = u32::MAX;
+
 /// The slots of one session, filled by the server's tasks and emptied by the session.
 #[derive(Debug)]
 pub(super) struct Outbox {
@@ -80,6 +83,8 @@ pub(super) struct Outbox {
     filled: Notify,
     /// Tick of the wheel at which the agent last sent a frame.
     last_frame_at: AtomicU32,
+    /// Tick of the first heartbeat since that frame, or [`NOT_ASKED`].
+    asked_at: AtomicU32,
     /// Whether the session has stopped reading because the agent has used up its credits. The
     /// agent's silence does not count during that time.
     is_held_back: AtomicBool,
@@ -96,6 +101,7 @@ impl Outbox {
             slots: Mutex::default(),
             filled: Notify::new(),
             last_frame_at: AtomicU32::new(now),
+            asked_at: AtomicU32::new(NOT_ASKED),
             is_held_back: AtomicBool::new(false),
             awaited_sequence: AtomicU64::new(0),
             applied_sequence: AtomicU64::new(0),
@@ -218,6 +224,18 @@ impl Outbox {
 
     pub fn frame_received(&self, now: u32) {
         self.last_frame_at.store(now, Ordering::Relaxed);
+        self.asked_at.store(NOT_ASKED, Ordering::Relaxed);
+    }
+
+    /// Sends a heartbeat at tick `now`, and begins to wait for its answer.
+    pub fn ask(&self, now: u32) {
+        self.asked_at.fetch_min(now, Ordering::Relaxed);
+        self.heartbeat();
+    }
+
+    /// Ticks for which a heartbeat has had no answer; zero while this server does not read.
+    pub fn unanswered_for(&self, now: u32) -> u32 {
+        now.saturating_sub(self.asked_at.load(Ordering::Relaxed)).min(self.silence(now))
     }
 
     pub fn hold_back(&self, is_held_back: bool) {

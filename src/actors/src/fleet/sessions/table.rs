@@ -40,6 +40,9 @@ const SEEN_WITHIN: Duration = Duration::from_secs(2);
 /// Ticks of silence after which a session ends.
 const SILENT_TICKS_MAX: u32 = (SILENCE_MAX.0 / 1000) as u32;
 
+/// Ticks without the answer to a heartbeat after which people are told that a target is silent.
+const ANSWER_TICKS_MAX: u32 = 4;
+
 struct Session {
     number: u64,
     agent: AgentId,
@@ -217,6 +220,25 @@ impl SessionTable {
         targets
     }
 
+    /// The targets whose agents owe the answer to a heartbeat. Also sends one to each of `suspects`
+    /// at once, so that a call five seconds later knows about them.
+    pub fn silent(&self, suspects: &RoaringBitmap) -> RoaringBitmap {
+        let now = self.now();
+        for outbox in suspects.iter().filter_map(|target| self.outbox(target)) {
+            outbox.ask(now);
+        }
+
+        let mut silent = RoaringBitmap::new();
+        for shard in &self.shards {
+            for (target, session) in &shard.lock().sessions {
+                if session.outbox.unanswered_for(now) >= ANSWER_TICKS_MAX {
+                    silent.insert(*target);
+                }
+            }
+        }
+        silent
+    }
+
     /// The outbox of a target's session, if it has one.
     pub fn outbox(&self, target: u32) -> Option<Arc<Outbox>> {
         self.shard(target).sessions.get(&target).map(|session| Arc::clone(&session.outbox))
@@ -239,7 +261,7 @@ impl SessionTable {
             if outbox.silence(now) > SILENT_TICKS_MAX {
                 outbox.end(End::Silent);
             } else {
-                outbox.heartbeat();
+                outbox.ask(now);
             }
         }
 
@@ -352,6 +374,19 @@ mod tests {
         assert!(sizes().iter().all(|size| size.abs_diff(500) <= RUN_SESSIONS), "{:?}", sizes());
         (0..).zip(numbers).for_each(|(target, number)| table.close(target, number));
         assert_eq!(sizes(), [0; SLOTS]);
+    }
+
+    #[test]
+    fn suspect_that_does_not_answer_is_silent_long_before_its_session_ends() {
+        let table = SessionTable::new();
+        let alive = Arc::new(Outbox::new(0));
+        table.open(1, agent("a"), address(1), Arc::new(Outbox::new(0))).unwrap();
+        table.open(2, agent("b"), address(2), Arc::clone(&alive)).unwrap();
+        assert!(table.silent(&[1, 2].into()).is_empty());
+
+        alive.frame_received(table.now());
+        (0..ANSWER_TICKS_MAX).for_each(|_| table.turn());
+        assert_eq!(table.silent(&RoaringBitmap::new()), RoaringBitmap::from([1]));
     }
 
     #[tokio::test]

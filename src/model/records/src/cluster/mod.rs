@@ -4,6 +4,7 @@ pub mod actor_failure;
 pub mod clock;
 mod disk_level;
 
+use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 use swell_values::{digest::Digest, event_seq::EventSeq, ids::Epoch};
 
@@ -57,6 +58,10 @@ pub struct Cluster {
     /// was founded before the index existed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_label_index: bool,
+    /// Targets whose agents still have a session, and do not answer heartbeats. Only what people
+    /// are told depends on it. Rollouts and routes wait until such a session has ended.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    pub silent_targets: RoaringBitmap,
 }
 
 impl Default for Cluster {
@@ -81,6 +86,7 @@ impl Default for Cluster {
             idempotency_key_count: 0,
             content_level: Level::Normal,
             has_label_index: true,
+            silent_targets: RoaringBitmap::new(),
         }
     }
 }

@@ -90,6 +90,8 @@ pub enum ConditionKind {
     AwaitsUpgrade,
     /// Services have data, and the cluster has no destination for their backups.
     NoDestination,
+    /// A deployment serves its users, but an instance ran out of memory or a job does not work.
+    DeploymentWarning,
     /// A rollout is paused or has failed, and does not continue until a person decides.
     NeedsDecision,
     /// The last rollout of a deployment was rolled back.
@@ -113,7 +115,11 @@ impl ConditionKind {
     pub const fn is_failure(self) -> bool {
         !matches!(
             self,
-            Self::NoDestination | Self::NeedsDecision | Self::RolledBack | Self::BuildFailed
+            Self::NoDestination
+                | Self::DeploymentWarning
+                | Self::NeedsDecision
+                | Self::RolledBack
+                | Self::BuildFailed
         )
     }
 
@@ -127,6 +133,7 @@ impl ConditionKind {
                 | Self::ServiceUnknown
                 | Self::ServiceShort
                 | Self::InstancesFailing
+                | Self::DeploymentWarning
         )
     }
 

@@ -16,11 +16,15 @@ pub struct Condition {
     /// For a deployment, this is its environment.
     pub subject: Subject,
     pub pipeline: Option<PipelineName>,
-    /// Number of the targets, services or tokens that are affected.
+    /// Number of the targets, services or tokens that are affected. For failing requests, a step
+    /// that grows with their share.
     pub count: u64,
     pub summary: String,
     pub detail: Option<String>,
     pub remedy: String,
+    /// The name of the diagnosed cause, if people should be notified when it changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
 }
 
 /// A condition that has outlasted its grace period, and of which people were notified.
@@ -33,6 +37,9 @@ pub struct RecordedCondition {
     pub worst_kind: ConditionKind,
     /// The highest count of which people were notified.
     pub worst_count: u64,
+    /// The causes of which people were notified.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub told_causes: Vec<String>,
 }
 
 impl RecordedCondition {

@@ -161,7 +161,7 @@ names! {
     ActorRecovered => "actor.recovered",
     /// Something has been broken for longer than an ordinary restart takes.
     ConditionBegun => "condition.begun",
-    /// A condition became more severe, or affects more than before.
+    /// A condition became more severe, affects more than before, or has another cause.
     ConditionWorsened => "condition.worsened",
     /// A condition is over.
     ConditionEnded => "condition.ended",
@@ -322,6 +322,10 @@ names! {
     EnvironmentRequestsFailing => "environment.requests-failing",
     /// A deployed pipeline no longer fails too many of its users' requests.
     EnvironmentRequestsRecovered => "environment.requests-recovered",
+    /// An instance of a release was killed for lack of memory, for the first time in a day.
+    EnvironmentMemoryExhausted => "environment.memory-exhausted",
+    /// A scheduled job that worked on an earlier release failed on the new one.
+    EnvironmentJobBroken => "environment.job-broken",
     /// A freeze window was added to an environment, or changed.
     EnvironmentWindowAdded => "environment.window-added",
     /// A freeze window was removed from an environment.

@@ -160,6 +160,9 @@ pub enum FleetAction {
     /// the leader once their agents have been disconnected for `fleet::TARGET_GRACE`.
     /// Skips targets that are connected.
     DeclareLost { targets: RoaringBitmap },
+    /// Replaces the set of targets whose agents are connected and do not answer. Proposed by the
+    /// leader.
+    RecordSilence { targets: RoaringBitmap },
     /// Records which agents connected to a server and which disconnected since that server's last
     /// such command: `fleet.presence-changed`. Proposed by each server at most once a second, and
     /// by the leader for a server that does not respond.

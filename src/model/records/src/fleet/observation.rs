@@ -231,7 +231,15 @@ const INSTANCES_MAX: usize = 4096;
 /// The words with which an agent says that a probe timed out.
 pub const PROBE_TIMED_OUT: &str = "no answer within";
 
+/// The words with which an agent says that a process was killed for lack of memory.
+pub const OUT_OF_MEMORY: &str = "out of memory";
+
 impl TargetFailure {
+    /// Whether the process was killed for lack of memory.
+    pub fn is_memory_kill(&self) -> bool {
+        self.exit.as_ref().is_some_and(|exit| exit.contains(OUT_OF_MEMORY))
+    }
+
     /// Whether the process runs, and its last probe timed out.
     pub fn is_timeout(&self) -> bool {
         self.exit.is_none() && self.probe.as_ref().is_some_and(|it| it.contains(PROBE_TIMED_OUT))

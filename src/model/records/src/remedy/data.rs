@@ -1,7 +1,7 @@
 //! The remedies that concern the snapshots of a volume.
 
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{ServiceName, TargetName};
+use swell_values::ids::{RolloutId, ServiceName, TargetName};
 
 use crate::data::VolumeName;
 
@@ -16,6 +16,11 @@ pub enum DataRemedy {
     Restore {
         volume: VolumeName,
         to: Option<TargetName>,
+    },
+    /// Restores the moment before a rollout.
+    RestoreBefore {
+        volume: VolumeName,
+        rollout: RolloutId,
     },
     /// Copies the data to another target. Without `to`, the person chooses it.
     Move {

@@ -51,6 +51,10 @@ pub enum Step {
     StartGateway,
     /// Repairs what two releases both need, such as a database that Groundswell does not run.
     FindSharedCause,
+    /// Checks what the service needs and Groundswell does not run, such as another company's API.
+    CheckDependencies,
+    /// Gives the service more memory in swell.toml.
+    RaiseMemoryLimit(ServiceName),
     StopAgent(TargetName),
     StopGateway,
     WidenPorts(TargetName),

@@ -20,6 +20,7 @@ use crate::{
     data::TransferHold,
     failing_requests::{FailingRequests, RequestFault},
     flag::watch::FlagWatch,
+    health::MemoryKill,
     placement::{Fence, OldCopy, Placement},
     protection::Statement,
     release_content::ReleaseContent,
@@ -148,6 +149,12 @@ pub struct Deployment {
     /// When a target last reported that a reboot had ended its instances, within half a minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebooted_at: Option<Timestamp>,
+    /// When the instance of an accessory last stopped serving, was restarted, or came back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interrupted_at: Option<Timestamp>,
+    /// The last kill of an instance for lack of memory, within a minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_kill: Option<Box<MemoryKill>>,
     /// Set while automatic deploys are on hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Statement>,
@@ -377,6 +384,8 @@ impl Deployment {
             flag_watch: None,
             failing: None,
             rebooted_at: None,
+            interrupted_at: None,
+            memory_kill: None,
             hold: None,
             rotation: None,
             old_password: OldPassword::default(),

@@ -146,6 +146,12 @@ pub struct Schedule {
     pub time_zone: String,
     /// Every scheduled time of `cron` up to this time has been run.
     pub served_until: Timestamp,
+    /// The release of the last scheduled run that succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worked_on: Option<ReleaseId>,
+    /// The last scheduled run whose command failed, unless one has succeeded since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<(TaskId, ReleaseId)>,
 }
 
 /// The tasks of one deployment.

@@ -29,6 +29,7 @@ use swell_values::{
 use super::{
     drains,
     instance_events::InstanceEvents,
+    interruptions::Interruptions,
     join_apply::{enter_environments, join},
     removed, runner_apply,
     target_steps::{by_address, change_lost, forget_reports, lease_ports},
@@ -36,7 +37,6 @@ use super::{
 use crate::{
     context::{Context, invalid, touch},
     control_plane::restore::survey::forget_stranger,
-    monitoring::failing_requests::note_reboot,
     network::gateway,
     rollout::apply,
     workload::{data_at_risk::RiskChanges, fence, placement::departures, port_leases},
@@ -63,6 +63,10 @@ pub(crate) fn apply<T: Tables>(
         FleetAction::Remove { name } => remove(context, name),
         FleetAction::Admit { name } => removed::admit(context, name),
         FleetAction::DeclareLost { targets } => declare_lost(context, targets),
+        FleetAction::RecordSilence { targets } => {
+            context.cluster.silent_targets = existing_of(context.tables, targets)?;
+            Ok(Subject::Cluster)
+        }
         FleetAction::RecordPresence { server, connected, disconnected } => {
             presence(context, *server, connected, disconnected)
         }
@@ -310,7 +314,7 @@ fn report<T: Tables>(
     let mut events = InstanceEvents::default();
     let mut risks = RiskChanges::default();
     let mut answers = fence::Answers::default();
-    let mut rebooted = BTreeSet::new();
+    let mut interruptions = Interruptions::default();
     for TargetReports { target, origin, reports } in
         targets.iter().filter(|target| known.contains(target.target))
     {
@@ -339,8 +343,8 @@ fn report<T: Tables>(
 
             let has_rebooted =
                 known.as_ref().is_some_and(|known| observation.shows_reboot_since(known));
-            if has_rebooted {
-                rebooted.insert(observation.report.deployment_id());
+            if let Some(known) = &known {
+                interruptions.observe(known, &observation);
             }
             progress.observe(context, &observation, has_rebooted)?;
             events.observe(context, known.as_ref().map(|known| &known.report), &observation)?;
@@ -351,9 +355,7 @@ fn report<T: Tables>(
     progress.save(context)?;
     risks.save(context.tables)?;
     answers.save(context.tables, context.at)?;
-    for id in &rebooted {
-        note_reboot(context.tables, id, context.at)?;
-    }
+    interruptions.save(context)?;
     events.finish(context);
     Ok(Subject::Cluster)
 }

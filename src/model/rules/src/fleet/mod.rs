@@ -7,6 +7,7 @@
 //! - `drains`: drains and changes of labels, which take instances off a target
 //! - `target_steps`: what the commands on targets share
 //! - `instance_events`: events about instances that failed, were restarted or recovered
+//! - `interruptions`: the reboots, restarts and memory kills that a diagnosis needs to know
 //! - `environment_apply`: creating, editing and freezing environments, and clearing quarantines
 //! - `environment_changes`: changing members, undeploying, and renaming or removing environments
 //! - `runner_apply`: the commands on runners
@@ -17,6 +18,7 @@ mod drains;
 pub(crate) mod environment_apply;
 mod environment_changes;
 mod instance_events;
+mod interruptions;
 mod join_apply;
 pub mod map;
 mod removed;

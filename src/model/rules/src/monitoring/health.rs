@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 use swell_records::{
+    cluster::Cluster,
     condition::ConditionKind,
     failing_requests::FailingRequests,
     fleet::{
         ObservedTargets,
         chunk::{TargetChunk, chunks_of},
-        lost_of,
+        connected, lost_of,
     },
     health::{HealthState, TargetHealth},
     placement::{Counts, Shortfall},
@@ -93,7 +94,23 @@ pub struct DeploymentHealth {
     pub warned: BTreeMap<ConditionKind, RoaringBitmap>,
 }
 
+/// Those of the `connected` targets whose agents answer. Nothing is known about the others.
+pub fn answering<T: ReadTables>(
+    tables: &T,
+    connected: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
+    Ok(connected - Cluster::load(tables)?.silent_targets)
+}
+
 impl DeploymentHealth {
+    /// The health that people are told of, in which a silent target is unreachable.
+    pub fn as_shown<T: ReadTables>(
+        tables: &T,
+        deployment: &Deployment,
+    ) -> Result<Self, TablesError> {
+        Self::of(tables, deployment, &answering(tables, &connected(tables)?)?)
+    }
+
     /// Reads the health of `deployment`. `connected` holds all targets whose agents are connected.
     pub fn of<T: ReadTables>(
         tables: &T,
@@ -203,9 +220,9 @@ impl DeploymentHealth {
         self.targets.values().map(RoaringBitmap::len).sum()
     }
 
-    /// Whether the release itself looks broken: a service crashes, or too many requests fail. A
-    /// target that is merely unreachable does not count against the release.
-    pub fn blames_release(&self) -> bool {
+    /// Whether a service crashes, or too many requests fail. A target that is merely unreachable
+    /// does not count.
+    pub fn has_failures(&self) -> bool {
         self.count(TargetHealth::Unhealthy) > 0 || self.failing.is_some()
     }
 

@@ -18,7 +18,12 @@ pub type NotificationBatch = BTreeMap<Topic, Notification>;
 
 /// Adds the next `event` of the log to `batch`, under each of `topics` to which the event belongs.
 pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: &Event) {
-    for &topic in Topic::of(event).iter().filter(|topic| topics.contains(topic)) {
+    let mut wanted = Vec::from_iter(Topic::of(event).iter().filter(|it| topics.contains(it)));
+    // One page is enough, and only this topic will also tell of the end.
+    if wanted.contains(&&Topic::Condition) {
+        wanted = vec![&Topic::Condition];
+    }
+    for &topic in wanted {
         // The id includes the topic, because receivers drop an id that they have seen, and one
         // event may be the last of two messages.
         let id = Digest::of(format!("{} {}", json!(topic), event.chain_hash()).as_bytes());

@@ -50,8 +50,11 @@ impl History {
     /// keep running.
     pub(super) fn cut_off(&mut self, agent: usize) -> Step {
         self.agents[agent].is_cut_off = true;
+        let silent = self.agents[agent].target.into_iter().collect();
+        self.lead(FleetAction::RecordSilence { targets: silent })?;
         self.end_session(agent);
         self.say_presence()?;
+        self.lead(FleetAction::RecordSilence { targets: Default::default() })?;
         self.world.now.0 += TARGET_GRACE.0;
         let targets = self.agents[agent].target.into_iter().collect();
         self.lead(FleetAction::DeclareLost { targets })

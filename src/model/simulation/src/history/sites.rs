@@ -56,7 +56,12 @@ impl History {
 
     /// Lets the leader record that the users' requests have begun to fail, or no longer do.
     pub(super) fn toggle_failing(&mut self, deployment: Deployment) -> Step {
-        let failing = FailingRequests { requests: 100, errors: 50, fault: RequestFault::Unknown };
+        let failing = FailingRequests {
+            requests: 100,
+            errors: 50,
+            fault: RequestFault::Unknown,
+            ..Default::default()
+        };
         let failing = if deployment.failing.is_some() { None } else { Some(failing) };
         let Deployment { environment: name, pipeline, .. } = deployment;
         self.lead(EnvironmentAction::RecordFailingRequests { name, pipeline, failing })

@@ -85,7 +85,8 @@ fn fill_protection(world: &mut World) {
 
 fn fill_deployment(deployment: &mut Deployment) {
     let fault = RequestFault::Release { number: 1, is_other_sound: true };
-    deployment.failing = Some(FailingRequests { requests: 9, errors: 7, fault });
+    deployment.failing =
+        Some(FailingRequests { requests: 9, errors: 7, fault, ..Default::default() });
     deployment.rebooted_at = Some(Timestamp(7));
     deployment.healing =
         Some(Healing { round: 1, targets: [name("web-0")].into(), at: Timestamp(7) });

@@ -151,6 +151,7 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
         world.connect(1, &(1..count).collect());
         FleetAction::DeclareLost { targets: [0].into() }.into()
     }),
+    ("silence of one target", |_, _| FleetAction::RecordSilence { targets: [0].into() }.into()),
     ("presence without one target", |world, _| {
         let count = world.index_of_targets();
         world.presence(1, &(1..count).collect()).into()
@@ -414,8 +415,12 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
         RolloutAction::Watch { rollout: split.rollout, round: split.rounds, step }.into()
     }),
     ("record of failing requests", |_, _| {
-        let failing =
-            Some(FailingRequests { requests: 100, errors: 50, fault: Default::default() });
+        let failing = Some(FailingRequests {
+            requests: 100,
+            errors: 50,
+            fault: Default::default(),
+            ..Default::default()
+        });
         EnvironmentAction::RecordFailingRequests {
             name: name("production"),
             pipeline: name("shop"),

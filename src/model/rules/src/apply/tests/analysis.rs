@@ -23,7 +23,8 @@ use super::splits::{SecondDeploy, abort, baking, second_deploy, text};
 use super::watch::switched;
 use crate::{
     monitoring::{
-        failing_requests::{self, Advice},
+        diagnosis::{Cause, Suspicion, WayBack},
+        failing_requests,
         health::DeploymentHealth,
     },
     rollout::checks::{GatewaySilence, Readings, next_check},
@@ -487,18 +488,19 @@ fn full_round_is_followed_by_another() {
 
 /// The change that is due long after the last rollout.
 fn failing_change(
-    deployment: &swell_records::rollout::Deployment,
+    world: &World,
     recent: &RecentTotals,
 ) -> Option<swell_records::fleet::EnvironmentAction> {
-    failing_requests::failing_change(deployment, recent, swell_values::units::Timestamp(u64::MAX))
+    let later = world.now.plus(swell_values::units::Millis::from_secs(100));
+    failing_requests::failing_change(&world.tables, &world.deployment(), recent, later).unwrap()
 }
 
-/// Records what `recent` shows, and returns the advice if the deployment then fails its users.
-fn advice_after(world: &mut World, recent: &RecentTotals) -> Option<Advice> {
-    if let Some(change) = failing_change(&world.deployment(), recent) {
+/// Records what `recent` shows, and returns the first cause if the deployment then fails its users.
+fn cause_after(world: &mut World, recent: &RecentTotals) -> Option<Cause> {
+    if let Some(change) = failing_change(world, recent) {
         world.ok(change);
     }
-    world.deployment().failing.map(|_| Advice::of(&world.tables, &world.deployment()).unwrap())
+    world.deployment().failing.and_then(|_| world.diagnosis().causes.into_iter().next())
 }
 
 /// A minute in which `release` failed `errors` of 1,000 requests.
@@ -519,7 +521,7 @@ fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() 
     let (mut world, file) = World::with_fleet(2, FILE);
     let release = world.deployed(1, &file);
     let mut after = |errors| {
-        let change = failing_change(&world.deployment(), &minute(&release, errors));
+        let change = failing_change(&world, &minute(&release, errors));
         let events = change
             .into_iter()
             .flat_map(|change| world.ok(change).events)
@@ -527,14 +529,16 @@ fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() 
         let events = events.collect::<Vec<_>>().join(" ");
         let health =
             DeploymentHealth::of(&world.tables, &world.deployment(), &world.members()).unwrap();
-        (events, health.state(), health.failing)
+        (events, health.state(), health.failing.map(|it| FailingRequests { since: None, ..it }))
     };
 
     let fault = RequestFault::Release { number: 1, is_other_sound: false };
-    let failing = Some(FailingRequests { requests: 1000, errors: 50, fault });
+    let failing = Some(FailingRequests { requests: 1000, errors: 50, fault, ..Default::default() });
     assert_eq!(after(49), (String::new(), HealthState::Healthy, None));
     assert_eq!(after(50), ("environment.requests-failing".into(), HealthState::Degraded, failing));
-    assert_eq!(after(20), (String::new(), HealthState::Degraded, failing));
+    assert_eq!(after(30), (String::new(), HealthState::Degraded, failing));
+    let fewer = failing.map(|failing| FailingRequests { errors: 20, ..failing });
+    assert_eq!(after(20), (String::new(), HealthState::Degraded, fewer));
     assert_eq!(after(19), ("environment.requests-recovered".into(), HealthState::Healthy, None));
 }
 
@@ -542,26 +546,35 @@ fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() 
 fn failures_of_a_release_stop_counting_when_it_loses_its_traffic() {
     let mut deploy = baking("");
     let recent = minute(&deploy.new, 500);
-    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::RollBack));
+    let release = deploy.new.clone();
+    let blamed =
+        Cause::Release { release, suspicion: Suspicion::FailsAlone, way_back: WayBack::Open };
+    assert_eq!(cause_after(&mut deploy.world, &recent), Some(blamed));
     let silence = RecentTotals::default();
-    assert!(advice_after(&mut deploy.world, &silence).is_some(), "silence is no recovery");
+    assert!(cause_after(&mut deploy.world, &silence).is_some(), "silence is no recovery");
 
     deploy.world.ok(abort(deploy.id));
     assert_eq!(deploy.world.deployment().current_failing(), None);
-    assert_eq!(advice_after(&mut deploy.world, &recent), None);
+    assert_eq!(cause_after(&mut deploy.world, &recent), None);
 }
 
 #[test]
 fn rollback_is_not_advised_for_errors_of_the_old_release() {
     let mut deploy = baking("");
     let mut recent = minute(&deploy.old, 1000);
-    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::AwaitRollout(deploy.id)));
+    assert_eq!(
+        cause_after(&mut deploy.world, &recent),
+        Some(Cause::OldReleaseFails { rollout: deploy.id, is_new_sound: false })
+    );
 
     recent.merge(minute(&deploy.new, 0));
-    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::Promote(deploy.id)));
+    assert_eq!(
+        cause_after(&mut deploy.world, &recent),
+        Some(Cause::OldReleaseFails { rollout: deploy.id, is_new_sound: true })
+    );
 
     recent.merge(minute(&deploy.new, 1000));
-    assert_eq!(advice_after(&mut deploy.world, &recent), Some(Advice::FindSharedCause));
+    assert_eq!(cause_after(&mut deploy.world, &recent), Some(Cause::BothReleasesFail));
 }
 
 #[test]
@@ -573,9 +586,10 @@ fn irreversible_release_is_not_blamed_for_its_predecessor_and_is_not_rolled_back
     rollout.settings.irreversible = true;
     world.store(rollout);
 
-    assert_eq!(advice_after(&mut world, &minute(&old, 1000)), None);
-    let advice = advice_after(&mut world, &minute(&new, 1000));
-    assert_eq!(advice, Some(Advice::DeployFix { irreversible: Some(new) }));
+    assert_eq!(cause_after(&mut world, &minute(&old, 1000)), None);
+    let cause = cause_after(&mut world, &minute(&new, 1000));
+    let Some(Cause::Release { way_back, .. }) = cause else { panic!("{cause:?}") };
+    assert_eq!(way_back, WayBack::Irreversible(new));
 }
 
 fn minute_without_instances() -> RecentTotals {
@@ -600,9 +614,13 @@ fn release_that_does_not_start_in_place_fails_its_users_and_an_abort_is_advised(
     world.begin(id);
 
     let recent = minute_without_instances();
-    assert_eq!(advice_after(&mut world, &recent), Some(Advice::AbortRollout(id)));
+    assert_eq!(cause_after(&mut world, &recent), Some(Cause::NoInstance));
+    let remedies = |world: &World| {
+        crate::monitoring::remedy::for_deployment(&world.tables, &world.deployment()).unwrap()
+    };
+    assert_eq!(remedies(&world), [swell_records::remedy::Remedy::Abort(id)]);
     world.ok(abort(id));
-    assert_eq!(advice_after(&mut world, &recent), Some(Advice::RestoreInstances));
+    assert_eq!(remedies(&world), []);
 }
 
 #[test]
@@ -620,9 +638,13 @@ fn requests_without_an_instance_fail_a_deployment_unless_it_was_just_deployed() 
     world.deployed(1, &file);
     let recent = minute_without_instances();
 
-    assert_eq!(failing_requests::failing_change(&world.deployment(), &recent, world.now), None);
-    assert_eq!(advice_after(&mut world, &recent), Some(Advice::RestoreInstances));
-    assert_eq!(advice_after(&mut world, &RecentTotals::default()), None);
+    assert_eq!(
+        failing_requests::failing_change(&world.tables, &world.deployment(), &recent, world.now)
+            .unwrap(),
+        None
+    );
+    assert_eq!(cause_after(&mut world, &recent), Some(Cause::NoInstance));
+    assert_eq!(cause_after(&mut world, &RecentTotals::default()), None);
 }
 
 #[test]
@@ -630,9 +652,9 @@ fn completed_rollback_ends_the_failing_of_the_release_that_it_replaced() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let good = world.deployed(1, &file);
     let bad = world.deployed(2, &file);
-    world.ok(failing_change(&world.deployment(), &minute(&bad, 500)).unwrap());
+    world.ok(failing_change(&world, &minute(&bad, 500)).unwrap());
     let rollback = world.start(&good, swell_records::rollout::Purpose::Rollback).unwrap();
     world.complete(rollback);
     assert_eq!(world.deployment().failing, None, "status must not advise a second rollback");
-    assert!(failing_change(&world.deployment(), &minute(&good, 500)).is_some());
+    assert!(failing_change(&world, &minute(&good, 500)).is_some());
 }

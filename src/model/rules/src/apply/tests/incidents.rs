@@ -20,7 +20,7 @@ use swell_values::{
 };
 
 use crate::{
-    monitoring::{condition::notices::needs_repair, failing_requests::Advice},
+    monitoring::{condition::notices::needs_repair, diagnosis::Cause},
     testing::{FILE, World},
 };
 
@@ -199,19 +199,20 @@ fn report_after_restart(world: &mut World, target: u32, progress: Progress) {
 
 #[test]
 fn no_rollback_is_advised_for_failures_that_a_reboot_explains() {
-    let advice = |world: &World| Advice::of(&world.tables, &world.deployment()).unwrap();
+    let cause = |world: &World| world.diagnosis().causes[0].name();
     let (mut world, file) = World::with_fleet(2, FILE);
     world.deployed(1, &file);
     world.deployed(2, &file);
+    world.fail_requests();
     report_after_restart(&mut world, 0, Progress::Healthy);
-    assert_eq!(advice(&world), Advice::RollBack, "only the agent has restarted");
+    assert_eq!(cause(&world), "release", "only the agent has restarted");
 
     report_after_restart(&mut world, 1, Progress::Starting);
-    assert_eq!(advice(&world), Advice::AwaitReboot);
+    assert_eq!(world.diagnosis().causes, [Cause::Reboot]);
 
     world.now = world.now.plus(Millis::from_secs(300));
     report_after_restart(&mut world, 1, Progress::Healthy);
-    assert_eq!(advice(&world), Advice::RollBack);
+    assert_eq!(cause(&world), "release");
 }
 
 fn lose(world: &mut World, target: u32) {

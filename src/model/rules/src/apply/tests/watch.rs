@@ -22,7 +22,7 @@ use super::{
     warm::{completed, report_old},
 };
 use crate::{
-    monitoring::{failing_requests::Advice, failure_rise::Rise},
+    monitoring::{diagnosis::Cause, failure_rise::Rise},
     rollout::watch::testing::{Fault, step_under, step_within},
     testing::*,
     workload::flag::watch::next_flag_step,
@@ -331,8 +331,9 @@ fn flag_is_named_instead_of_the_release_until_its_change_is_undone() {
             world.ok(step);
         }
     }
-    let advice = Advice::of(&world.tables, &world.deployment()).unwrap();
-    assert_eq!(advice, Advice::UndoFlag(name("cart")));
+    let mut failing = world.clone();
+    failing.fail_requests();
+    assert_eq!(failing.diagnosis().causes, [Cause::Flag(name("cart"))]);
     assert_eq!(all_steps(&mut deploy, Fault::Release), "100%");
 
     deploy.world.ok(change(FlagEdit::Undo));

@@ -61,6 +61,7 @@ impl<T: ReadTables> Proposer<'_, T> {
             | FleetAction::Remove { .. }
             | FleetAction::Admit { .. }
             | FleetAction::DeclareLost { .. }
+            | FleetAction::RecordSilence { .. }
             | FleetAction::RecordPresence { .. }
             | FleetAction::RecordReports { .. }
             | FleetAction::RecordVersion { .. }

@@ -11,6 +11,9 @@ use swell_values::{subject::Subject, units::Timestamp};
 
 use crate::context::{Context, Draft};
 
+/// The most causes of which one condition notifies.
+const CAUSES_TOLD_MAX: usize = 4;
+
 /// Writes the records of `present`, and deletes those with the ids in `ended`.
 pub(crate) fn record<T: Tables>(
     context: &mut Context<'_, T>,
@@ -38,6 +41,7 @@ fn begin<T: Tables>(context: &mut Context<'_, T>, condition: &Condition) -> Resu
         since: Timestamp(context.wall.0.saturating_sub(condition.kind.grace().0)),
         worst_kind: condition.kind,
         worst_count: condition.count,
+        told_causes: Vec::from_iter(condition.cause.clone()),
     };
     Ok(context.tables.put(&recorded)?)
 }
@@ -47,7 +51,16 @@ fn update<T: Tables>(
     mut recorded: RecordedCondition,
     condition: &Condition,
 ) -> Result<(), RuleError> {
-    if condition.kind < recorded.worst_kind || condition.count > recorded.worst_count {
+    let told = &mut recorded.told_causes;
+    let has_new_cause = told.len() < CAUSES_TOLD_MAX
+        && condition.cause.as_ref().is_some_and(|cause| !told.contains(cause));
+    if has_new_cause {
+        told.extend(condition.cause.clone());
+    }
+    if has_new_cause
+        || condition.kind < recorded.worst_kind
+        || condition.count > recorded.worst_count
+    {
         announce(context, EventKind::ConditionWorsened, condition);
     }
 

@@ -21,7 +21,7 @@ use swell_values::{
 
 use crate::{
     control_plane::{detachment::Comparison, server::health::ServerProblem},
-    monitoring::{failing_requests::Advice, health::ServiceHealth},
+    monitoring::{diagnosis, health::ServiceHealth},
 };
 
 /// What is needed to explain a condition and its remedy.
@@ -43,7 +43,10 @@ pub enum Cause {
     RequestsFailing {
         deployment: DeploymentId,
         failing: FailingRequests,
-        advice: Advice,
+    },
+    /// The first warning of a deployment's diagnosis.
+    Warning {
+        deployment: DeploymentId,
     },
     TrafficHeld {
         deployment: DeploymentId,
@@ -160,12 +163,20 @@ pub struct Finding {
     pub pipeline: Option<PipelineName>,
     pub count: u64,
     pub cause: Cause,
+    /// The likeliest cause behind a condition of a deployment.
+    pub diagnosed: Option<diagnosis::Cause>,
     /// What a person should do, best first. Empty if the condition ends by itself, or if its
     /// cause always has the same advice, which is then part of its words.
     pub remedies: Vec<Remedy>,
 }
 
 impl Finding {
+    /// See [`Condition::cause`]. A cause that says little is no reason to wake anybody again.
+    pub fn notified_cause(&self) -> Option<String> {
+        let cause = self.diagnosed.as_ref().filter(|cause| !cause.is_vague())?;
+        (self.kind == ConditionKind::RequestsFailing).then(|| cause.name().to_owned())
+    }
+
     /// The one condition of its kind that the cluster can have.
     pub(super) fn of_cluster(kind: ConditionKind, cause: Cause) -> Self {
         let id = kind.name().to_owned();
@@ -176,6 +187,7 @@ impl Finding {
             pipeline: None,
             count: 1,
             cause,
+            diagnosed: None,
             remedies: Vec::new(),
         }
     }

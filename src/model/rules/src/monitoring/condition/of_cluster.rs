@@ -32,7 +32,7 @@ use swell_wire::routing::messages::ExpiringFile;
 use super::{Cause, Finding, of_deployments};
 use crate::{
     control_plane::server::health::{ServerProblem, Survey},
-    monitoring::health::DeploymentHealth,
+    monitoring::health::{DeploymentHealth, answering},
 };
 
 /// What the leader has learned that is not in the state.
@@ -128,7 +128,7 @@ fn of_certificate_files(files: &BTreeMap<String, ExpiringFile>) -> Option<Findin
 /// The conditions of all deployments, and the one about unreachable targets. A cordoned target may
 /// be switched off, unless a deployment counts on it.
 fn of_fleet<T: ReadTables>(tables: &T) -> Result<Vec<Finding>, TablesError> {
-    let connected = connected(tables)?;
+    let connected = answering(tables, &connected(tables)?)?;
     let mut numbers = RoaringBitmap::new();
     numbers.insert_range(0..Cluster::load(tables)?.next_target);
     let away = existing_of(tables, &(numbers - &connected))?;

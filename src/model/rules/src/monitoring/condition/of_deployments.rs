@@ -13,11 +13,14 @@ use super::{Cause, Finding};
 use crate::{
     control_plane::detachment::Comparison,
     monitoring::{
-        failing_requests::Advice,
+        diagnosis::Diagnosis,
         health::{DeploymentHealth, ServiceHealth},
         remedy,
     },
 };
+
+/// The shares of failed requests at which people are notified again.
+const WORSE_FROM: [f64; 2] = [0.25, 0.75];
 
 /// The conditions of `deployment`.
 pub(super) fn find<T: ReadTables>(
@@ -26,12 +29,25 @@ pub(super) fn find<T: ReadTables>(
     health: &DeploymentHealth,
 ) -> Result<Vec<Finding>, TablesError> {
     let mut found = find_stuck(tables, deployment, health)?;
+    let diagnosis = Diagnosis::of(tables, deployment, health)?;
     if !found.is_empty() {
         // They are symptoms of one state, so they all lead to its root cause.
         let remedies = remedy::for_health(tables, deployment, health)?;
         for finding in &mut found {
             finding.remedies.clone_from(&remedies);
+            if finding.kind != ConditionKind::NoGateway {
+                finding.diagnosed = diagnosis.causes.first().cloned();
+            }
         }
+    }
+    if let Some(warning) = diagnosis.warnings.first() {
+        let id = deployment.id();
+        let cause = Cause::Warning { deployment: id.clone() };
+        found.push(Finding {
+            diagnosed: Some(warning.clone()),
+            remedies: remedy::for_cause(tables, deployment, health, warning)?,
+            ..Finding::of_deployment(&id, "warning", ConditionKind::DeploymentWarning, cause)
+        });
     }
     for kind in [ConditionKind::DataAtRisk, ConditionKind::LayerFull] {
         found.extend(warned_instances(tables, deployment, health, kind)?);
@@ -67,9 +83,12 @@ fn find_stuck<T: ReadTables>(
     }
 
     if let Some(failing) = health.failing {
-        let advice = Advice::of(tables, deployment)?;
-        let cause = Cause::RequestsFailing { deployment: id.clone(), failing, advice };
-        found.push(Finding::of_deployment(&id, "requests", ConditionKind::RequestsFailing, cause));
+        let cause = Cause::RequestsFailing { deployment: id.clone(), failing };
+        let steps = WORSE_FROM.iter().filter(|share| failing.rate().share() >= **share);
+        found.push(Finding {
+            count: 1 + steps.count() as u64,
+            ..Finding::of_deployment(&id, "requests", ConditionKind::RequestsFailing, cause)
+        });
     }
     Ok(found)
 }

@@ -69,6 +69,7 @@ fn condition(kind: ConditionKind, count: u64) -> Condition {
         summary: String::new(),
         detail: None,
         remedy: String::new(),
+        cause: None,
     }
 }
 
@@ -114,6 +115,19 @@ fn restart_notifies_nobody_and_a_short_recovery_ends_nothing() {
     assert_eq!(cluster.find(&[], 8), []);
     assert_eq!(cluster.find(&lost, 100), []);
     assert_eq!(cluster.find(&[], 12), [EventKind::ConditionEnded]);
+}
+
+#[test]
+fn condition_notifies_again_of_each_new_cause_up_to_a_bound() {
+    let mut cluster = Watched::new();
+    let mut notifications_of = |cause: &str| {
+        let cause = Some(cause.to_owned());
+        cluster
+            .find(&[Condition { cause, ..condition(ConditionKind::RequestsFailing, 1) }], 15)
+            .len()
+    };
+    let counts = ["a", "b", "a", "c", "d", "e"].map(&mut notifications_of);
+    assert_eq!(counts, [1, 1, 0, 1, 1, 0]);
 }
 
 #[test]

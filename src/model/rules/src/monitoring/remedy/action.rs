@@ -99,6 +99,16 @@ fn as_given(remedy: Remedy) -> Option<Action> {
             why: None,
         })
         .into(),
+        Remedy::Data(DataRemedy::RestoreBefore { volume, rollout }) => {
+            DataAction::Restore(RestoreRequest {
+                volume: volume.key,
+                moment: Moment::Before(rollout),
+                to: None,
+                allows_revoked_secrets: false,
+                why: None,
+            })
+            .into()
+        }
         Remedy::Data(DataRemedy::Move { volume, to }) => {
             DataAction::Move { volume: volume.key, to: to?, why: None }.into()
         }

@@ -5,7 +5,7 @@ use swell_records::{
     data::{Volume, VolumeKey},
     domain::Maintenance,
     fleet::connected_of,
-    fleet::{connected, lost_of, members},
+    fleet::{lost_of, members},
     health::HealthState,
     pipeline::Pipeline,
     remedy::DataRemedy,
@@ -16,7 +16,7 @@ use swell_records::{
 use swell_values::ids::{DeploymentId, RolloutId};
 
 use super::{
-    running::{self, redeploy},
+    running::{self, joined, redeploy},
     starting,
     targets::{away, first_of},
     waits,
@@ -25,6 +25,7 @@ use crate::{
     artifact::release::default::default_release,
     control_plane::detachment::data::missing_target,
     monitoring::{
+        diagnosis::{Cause, Diagnosis},
         health::{DeploymentHealth, ServiceHealth},
         oversize,
     },
@@ -38,7 +39,7 @@ pub fn for_deployment<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
 ) -> Result<Vec<Remedy>, TablesError> {
-    let health = DeploymentHealth::of(tables, deployment, &connected(tables)?)?;
+    let health = DeploymentHealth::as_shown(tables, deployment)?;
     for_health(tables, deployment, &health)
 }
 
@@ -61,8 +62,11 @@ pub fn for_health<T: ReadTables>(
         let is_starting = deployment.stable.is_none();
         // An outage is more urgent than a deploy that waits for an approval or a freeze's end.
         let has_outage = deployment.running_rollout().is_none() && health.state().is_broken();
-        if is_starting || !remedies.is_empty() && !has_outage {
+        if is_starting {
             return Ok(remedies);
+        }
+        if !remedies.is_empty() && !has_outage {
+            return Ok(joined(remedies, for_broken_data(tables, deployment, health)?));
         }
         // A fix would wait for the same approval or freeze, so those come before it.
         return Ok(before_fix(for_running(tables, deployment, health)?, remedies));
@@ -84,6 +88,36 @@ pub fn for_health<T: ReadTables>(
         return starting::for_detached(tables, deployment);
     }
     starting::for_stopped(tables, deployment)
+}
+
+/// What helps against one `cause` of the diagnosis of `deployment`, best first.
+pub fn for_cause<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+    cause: &Cause,
+) -> Result<Vec<Remedy>, TablesError> {
+    match cause {
+        Cause::TargetsAway(_) | Cause::TargetFails(_) => {
+            running::for_targets(tables, deployment, health)
+        }
+        Cause::Accessory { .. } => for_accessories(tables, deployment),
+        _ => running::for_change(tables, deployment, cause),
+    }
+}
+
+/// Ending a rollout does not undo its migration, so the remedies for that follow the rollout's.
+fn for_broken_data<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+) -> Result<Vec<Remedy>, TablesError> {
+    match Diagnosis::of(tables, deployment, health)?.causes.first() {
+        Some(cause @ Cause::MigrationBrokeBoth { .. }) => {
+            running::for_change(tables, deployment, cause)
+        }
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// What a person should do about an open rollout that waits for `wait`, best first.
@@ -115,7 +149,7 @@ pub fn for_wait<T: ReadTables>(
             let there = Deployment::load(tables, &id)?;
             let is_on_its_way = there.open_rollouts().next().is_some();
             if is_on_its_way || there.stable.as_ref() == Some(&rollout.release) {
-                let health = DeploymentHealth::of(tables, &there, &connected(tables)?)?;
+                let health = DeploymentHealth::as_shown(tables, &there)?;
                 return for_running(tables, &there, &health);
             }
             // Its rollout there has ended without success, so waiting does not help.
@@ -144,7 +178,7 @@ pub fn for_wait<T: ReadTables>(
                 return Ok(own);
             }
             let deployment = Deployment::load(tables, &rollout.deployment_id())?;
-            let health = DeploymentHealth::of(tables, &deployment, &connected(tables)?)?;
+            let health = DeploymentHealth::as_shown(tables, &deployment)?;
             Ok(joined(for_causes(tables, &deployment, &health)?, own))
         }
     }
@@ -185,7 +219,8 @@ fn for_running<T: ReadTables>(
         HealthState::Starting => running::for_left_out(tables, deployment, health)?,
         _ => Vec::new(),
     };
-    let remedies = joined(causes, running::for_releases(tables, deployment, health)?);
+    let diagnosed = Diagnosis::of(tables, deployment, health)?.causes;
+    let remedies = joined(causes, running::for_releases(tables, deployment, health, &diagnosed)?);
 
     if remedies.contains(&Step::PushFix.into()) {
         return Ok(before_fix(remedies, starting::for_canceled_fix(tables, deployment)?));
@@ -206,7 +241,7 @@ fn for_causes<T: ReadTables>(
     health: &DeploymentHealth,
 ) -> Result<Vec<Remedy>, TablesError> {
     let of_targets = running::for_targets(tables, deployment, health)?;
-    if !health.blames_release() {
+    if !health.has_failures() {
         return Ok(of_targets);
     }
     Ok(joined(for_accessories(tables, deployment)?, of_targets))
@@ -226,7 +261,7 @@ fn for_accessories<T: ReadTables>(
         if !name.is_some_and(|name| release.file.accessory.contains_key(&name)) {
             continue;
         }
-        let health = DeploymentHealth::of(tables, &accessory, &connected(tables)?)?;
+        let health = DeploymentHealth::as_shown(tables, &accessory)?;
         if health.services.values().any(|service| service.serving > 0) {
             continue;
         }
@@ -261,16 +296,6 @@ fn before_fix(mut remedies: Vec<Remedy>, obstacles: Vec<Remedy>) -> Vec<Remedy> 
     let fix = remedies.iter().position(|remedy| *remedy == Step::PushFix.into());
     let from_fix = remedies.split_off(fix.unwrap_or(remedies.len()));
     joined(joined(remedies, obstacles), from_fix)
-}
-
-/// `first`, followed by those of `rest` that it lacks.
-fn joined(mut first: Vec<Remedy>, rest: Vec<Remedy>) -> Vec<Remedy> {
-    for remedy in rest {
-        if !first.contains(&remedy) {
-            first.push(remedy);
-        }
-    }
-    first
 }
 
 #[cfg(test)]

@@ -14,5 +14,5 @@ mod waits;
 
 pub use self::{
     action::action,
-    deployment::{for_deployment, for_health, for_wait},
+    deployment::{for_cause, for_deployment, for_health, for_wait},
 };

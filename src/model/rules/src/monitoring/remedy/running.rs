@@ -13,15 +13,25 @@ use swell_records::{
     },
     health::TargetHealth,
     placement::{Absence, Shortfall},
-    remedy::{Look, Remedy, Step},
-    rollout::{Deployment, Purpose, Rollout, RolloutState, default_goal, irreversible_since},
+    remedy::{DataRemedy, Look, Remedy, Step},
+    rollout::{
+        Deployment, Purpose, Rollout, RolloutHead, RolloutState, default_goal, irreversible_since,
+    },
     tables::{ReadTables, TablesError, key},
 };
-use swell_values::ids::{EnvironmentName, ReleaseId, ServiceName, TargetName};
+use swell_values::{
+    ids::{EnvironmentName, ReleaseId, RolloutId, ServiceName, TargetName},
+    subject::Subject,
+};
 
-use super::targets::{add_target, away, destinations, first_of, move_data, put_data, transfer_to};
+use super::targets::{
+    add_target, away, destinations, first_of, is_lost, move_data, put_data, transfer_to,
+};
 use crate::{
-    monitoring::{failing_requests::Advice, health::DeploymentHealth},
+    monitoring::{
+        diagnosis::{Cause, is_replacing},
+        health::DeploymentHealth,
+    },
     rollout::way_back::{is_accepted, way_back},
 };
 
@@ -232,19 +242,18 @@ fn for_broken_target<T: ReadTables>(
     Ok(vec![Step::RepairTarget(name).into(), drain])
 }
 
-/// The remedies if a release or a flag is at fault, or if a person has to choose a release.
+/// The remedies of those `causes` that concern a release, or else what a failed rollout has left.
 pub(super) fn for_releases<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     health: &DeploymentHealth,
+    causes: &[Cause],
 ) -> Result<Vec<Remedy>, TablesError> {
-    let id = deployment.id();
     let is_idle = deployment.running_rollout().is_none();
-    if let Some(watch) = deployment.open_watch()
-        && deployment.recheck().is_some_and(|recheck| recheck.stage.is_held())
-    {
-        let keep = Remedy::Promote { rollout: watch.rollout, force: false };
-        return Ok(vec![Remedy::RollBack { deployment: id, to: None }, keep]);
+    let needs_decision =
+        |cause: &&Cause| matches!(cause, Cause::WithdrawalHeld(_) | Cause::SlowStart { .. });
+    if let Some(cause) = causes.iter().find(needs_decision) {
+        return for_change(tables, deployment, cause);
     }
     if is_idle && deployment.quarantine_of_stable().is_some() {
         return after_failed_rollback(tables, deployment);
@@ -259,27 +268,83 @@ pub(super) fn for_releases<T: ReadTables>(
         };
     }
 
+    let mut remedies = Vec::new();
+    for cause in causes {
+        remedies = joined(remedies, for_change(tables, deployment, cause)?);
+    }
+    Ok(remedies)
+}
+
+/// The remedies of one `cause`, unless it is in a target or an accessory. Those have their own.
+pub(super) fn for_change<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    cause: &Cause,
+) -> Result<Vec<Remedy>, TablesError> {
+    let id = deployment.id();
     let logs = Remedy::from(Look::Logs(id.clone()));
-    Ok(match Advice::of(tables, deployment)? {
-        Advice::RestoreInstances if !has_crashes => Vec::new(),
-        Advice::RestoreInstances | Advice::RollBack | Advice::UndoRollback(_) => {
-            go_back(tables, deployment)?
+    let fix = Remedy::from(Step::PushFix);
+
+    Ok(match cause.clone() {
+        Cause::Release { .. } | Cause::RollbackMadeWorse(_) => go_back(tables, deployment)?,
+        Cause::SlowStart { rollout, is_reversible: true, .. } => vec![Remedy::Abort(rollout), logs],
+        Cause::SlowStart { .. } => vec![logs],
+        Cause::OldReleaseFails { rollout, .. } => vec![Remedy::SkipBakes(rollout)],
+        Cause::Flag(flag) => vec![Remedy::UndoFlag { deployment: id, flag }],
+        Cause::WithdrawalHeld(rollout) => vec![
+            Remedy::RollBack { deployment: id, to: None },
+            Remedy::Promote { rollout, force: false },
+        ],
+        Cause::BothReleasesFail | Cause::OutageElsewhere(_) => {
+            vec![Step::FindSharedCause.into(), logs]
         }
-        Advice::AbortRollout(rollout) => vec![Remedy::Abort(rollout)],
-        Advice::Promote(rollout) | Advice::AwaitRollout(rollout) => {
-            vec![Remedy::SkipBakes(rollout)]
+        Cause::Unexplained => vec![logs, Step::CheckDependencies.into(), fix],
+        Cause::CalleeFails(callee) => vec![Look::Why(Subject::Pipeline(callee.pipeline)).into()],
+        Cause::MemoryKill(kill) => vec![Step::RaiseMemoryLimit(kill.service).into(), fix],
+        Cause::MigrationRunning { migration, .. } => vec![Remedy::CancelTask(migration.run)],
+        Cause::MigrationBrokeOld { .. } | Cause::OldIsWorse { .. } => vec![fix, logs],
+        Cause::MigrationBrokeBoth { rollout, snapshots, .. } => {
+            let restore = |(volume, _)| DataRemedy::RestoreBefore { volume, rollout }.into();
+            snapshots.into_iter().map(restore).chain([fix, logs]).collect()
         }
-        Advice::UndoFlag(flag) => vec![Remedy::UndoFlag { deployment: id, flag }],
-        Advice::FindSharedCause => vec![Step::FindSharedCause.into(), logs],
-        Advice::DeployFix { .. } => vec![Step::PushFix.into(), logs],
-        // A reboot explains failed requests, but hardly an instance that keeps failing.
-        Advice::AwaitReboot if has_crashes => [vec![logs], go_back(tables, deployment)?].concat(),
-        // A broken accessory has remedies of its own, and one that has restarted needs none.
-        Advice::CheckAccessory(_)
-        | Advice::AwaitWatch(_)
-        | Advice::AwaitRollback(_)
-        | Advice::AwaitReboot => Vec::new(),
+        Cause::JobFails { run, worked_on: Some(_), .. } => {
+            joined(vec![Look::Task(run).into(), fix], go_back(tables, deployment)?)
+        }
+        Cause::JobFails { run, .. } => vec![Look::Task(run).into()],
+        Cause::JobStalled { target, .. } => {
+            let is_lost = is_lost(tables, &target)?;
+            away(target, is_lost)
+        }
+        Cause::TargetsAway(_) | Cause::TargetFails(_) | Cause::Accessory { .. } => Vec::new(),
+        Cause::NoInstance => Vec::from_iter(replacing(tables, deployment)?.map(Remedy::Abort)),
+        // These end by themselves.
+        Cause::Reboot
+        | Cause::Transfer
+        | Cause::OutageEnded
+        | Cause::OldPassword
+        | Cause::RollbackRunning(_)
+        | Cause::WithdrawalRunning(_) => Vec::new(),
     })
+}
+
+/// The rollout that is replacing instances in place, if it may be aborted.
+fn replacing<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Option<RolloutId>, TablesError> {
+    let Some(id) = deployment.rollout else { return Ok(None) };
+    let head: Option<RolloutHead> = tables.get(&key(id.0))?;
+    Ok(head.filter(|head| is_replacing(head) && !head.settings.irreversible).map(|head| head.id))
+}
+
+/// `first`, followed by those of `rest` that it lacks.
+pub(super) fn joined(mut first: Vec<Remedy>, rest: Vec<Remedy>) -> Vec<Remedy> {
+    for remedy in rest {
+        if !first.contains(&remedy) {
+            first.push(remedy);
+        }
+    }
+    first
 }
 
 /// A target that has missed the deadline to go back, and is still starting, is not merely slow.

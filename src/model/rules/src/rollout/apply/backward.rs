@@ -21,7 +21,7 @@ use swell_values::{
 
 use super::{
     create::quarantine,
-    hold,
+    hold, progress,
     steps::{
         clear_quarantine, end, illegal, lease_stable, move_to, named_event, open, open_batch,
         open_head, save, save_head,
@@ -110,6 +110,7 @@ pub(crate) fn begin<T: Tables>(
     mut rollout: Rollout,
     reason: RollbackReason,
 ) -> Result<Subject, RuleError> {
+    progress::keep_slow_starts(context.tables, &mut rollout, &reason)?;
     let is_excused = is_excused(context, &mut rollout, &reason)?;
     turn_back(context, &mut rollout, reason, is_excused)?;
     if !rollout.has_moved_targets() {

@@ -7,12 +7,12 @@ use swell_records::{
     event::{DataKey, EventKind},
     fleet::{
         chunk::{TargetChunk, chunk_of},
-        observation::{AssignedBy, Observation, Progress as Observed},
+        observation::{AssignedBy, Observation, Progress as Observed, observation_key},
     },
     rejection::RuleError,
     rollout::{
-        FAILURES_KEPT_MAX, FailedTarget, OpenRollout, Purpose, RolloutEvidence, RolloutHead,
-        RolloutState, RolloutTargets,
+        Evidence, FAILURES_KEPT_MAX, FailedTarget, FailureCause, OpenRollout, Purpose,
+        RollbackReason, Rollout, RolloutEvidence, RolloutHead, RolloutState, RolloutTargets,
         record::{put_head_and_chunks, targets_key},
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
@@ -205,6 +205,41 @@ impl AtWork {
         self.head.failures_kept = evidence.failures.len() as u32;
         Ok(true)
     }
+}
+
+/// Keeps the last probe and output of targets that are still starting when `rollout` misses its
+/// deadline. They have reported no failure yet, and going back replaces their reports.
+pub(super) fn keep_slow_starts<T: ReadTables>(
+    tables: &T,
+    rollout: &mut Rollout,
+    reason: &RollbackReason,
+) -> Result<(), TablesError> {
+    let RollbackReason::Verdict { evidence, .. } = reason else { return Ok(()) };
+    let is_overdue = matches!(
+        evidence,
+        Evidence::TooManyFailures { cause: Some(FailureCause::Deadline(_)), .. }
+            | Evidence::NoneHealthy { cause: Some(FailureCause::Deadline(_)), .. }
+            | Evidence::UnavailabilityExhausted { .. }
+    );
+    if !is_overdue {
+        return Ok(());
+    }
+
+    // A machine that rebooted is slow for a reason of its own.
+    let sets = &rollout.sets;
+    let slow = &sets.changed - &sets.healthy - &sets.failed - &sets.interrupted;
+    for target in slow.iter().take(FAILURES_KEPT_MAX.saturating_sub(rollout.failures.len())) {
+        let seen: Option<Observation> =
+            tables.get(&observation_key(&rollout.deployment_id(), target))?;
+        if let Some(Observation { report, at, .. }) = seen
+            && report.assigned_by == Some(AssignedBy::Change(rollout.id))
+            && let Some(failure) = report.failure.filter(|failure| failure.service.is_some())
+            && !rollout.failures.iter().any(|kept| kept.target == target)
+        {
+            rollout.failures.push(FailedTarget { target, reverting: false, failure, at });
+        }
+    }
+    Ok(())
 }
 
 /// Whether the report answers the last step that assigned a release to its target, among the steps

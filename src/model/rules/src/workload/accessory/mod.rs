@@ -6,10 +6,8 @@
 //!
 //! - `status`: how the running accessories differ from the application's file
 //! - `readiness`: what a deploy of the application needs from them
-//! - `failure`: whether one of them explains why the application fails
 //! - `refusals`: commands that they do not take, and starts that would lose sight of data
 
-mod failure;
 pub(crate) mod readiness;
 pub(crate) mod refusals;
 mod status;
@@ -19,6 +17,5 @@ mod testing;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
-pub(crate) use self::failure::failed_accessory;
 pub use self::status::{AccessoryStatus, Changes, Standing, compare, statuses};
 pub(crate) use self::status::{awaits_owner, defining_release, deployment_of, standing};

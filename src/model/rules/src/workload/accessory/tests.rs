@@ -5,7 +5,6 @@ use std::time::Duration;
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
     condition::ConditionKind,
-    failing_requests::{FailingRequests, RequestFault},
     fleet::{
         EnvironmentAction, FleetAction,
         observation::{Observation, Progress, observation_key},
@@ -27,7 +26,11 @@ use swell_values::{
 use super::{Changes, Standing, statuses};
 use crate::{
     control_plane::detachment::{Comparison, StoppedJobs, attachable},
-    monitoring::{condition::find_in_state, failing_requests::Advice, health::DeploymentHealth},
+    monitoring::{
+        condition::find_in_state,
+        diagnosis::{AccessoryTrouble, Cause},
+        health::DeploymentHealth,
+    },
     network::{routing::derive::route_table, service_names::Participant},
     testing::{World, artifact, info},
     workload::{assignment::desired, placement::data_targets},
@@ -188,32 +191,41 @@ fn failed_first_start_is_reported_until_the_next_try_serves() {
 
 #[test]
 fn failed_accessory_is_suspected_before_the_release_until_it_has_been_steady() {
-    let advice = |world: &World| Advice::of(&world.tables, &world.deployment()).unwrap();
-    let suspicion = Advice::CheckAccessory(name("shop+db"));
+    let accessory =
+        |trouble| vec![Cause::Accessory { accessory: name("shop+db/production"), trouble }];
+    let causes = |world: &World| {
+        let mut causes = world.diagnosis().causes;
+        causes.retain(|cause| !accessory(AccessoryTrouble::Snapshot).contains(cause));
+        causes
+    };
     let mut world = running();
     assert_eq!(deploy(&mut world, 2, DB), "deployed");
-    assert_eq!(advice(&world), Advice::RollBack);
+    world.fail_requests();
+    assert_eq!(causes(&world)[0].name(), "release");
 
     let db = world.accessory("db");
-    let mut seen: Observation = world.get(observation_key(&db.id(), home(&db)));
+    let mut silent = world.clone();
+    silent.ok(swell_records::fleet::FleetAction::RecordSilence { targets: [home(&db)].into() });
+    let target = name(&format!("web-{}", home(&db)));
+    assert_eq!(causes(&silent)[..1], accessory(AccessoryTrouble::TargetAway(target)));
+
+    let seen: Observation = world.get(observation_key(&db.id(), home(&db)));
     world.report_all(home(&db), Progress::Unhealthy);
-    assert_eq!(advice(&world), suspicion);
+    assert_eq!(causes(&world)[..1], accessory(AccessoryTrouble::Down));
 
     let mut deploying = world.clone();
     let third = request(&mut deploying, 3, DB);
     deploying.begin(third);
-    let fault = RequestFault::Release { number: 2, is_other_sound: false };
-    let failing = Some(FailingRequests { requests: 20, errors: 20, fault });
-    deploying.put(&Deployment { failing, ..deploying.deployment() });
-    assert_eq!(advice(&deploying), suspicion, "skipping the bakes would not help");
+    let is_old_blamed = causes(&deploying).iter().any(|it| it.name() == "old-release-fails");
+    assert!(!is_old_blamed, "skipping the bakes would not help");
 
-    seen.report.instances[0].restarts = 1;
     world.ok(world.reports(vec![(seen.target, seen.report)]));
-    assert_eq!(advice(&world), suspicion);
+    assert_eq!(causes(&world)[..1], accessory(AccessoryTrouble::Restarted));
+    assert!(causes(&world).iter().all(|cause| cause.name() != "release"));
 
     world.now = world.now.plus(Millis::from_secs(300));
     set_password(&mut world);
-    assert_eq!(advice(&world), Advice::RollBack);
+    assert!(causes(&world).iter().any(|cause| cause.name() == "release"));
 }
 
 #[test]

@@ -26,7 +26,7 @@ use swell_wire::task::messages::AssignedTask;
 
 use super::{
     decide::{Step, due_step, targets_of_task},
-    release_of_jobs,
+    outcomes, release_of_jobs,
 };
 use crate::context::{Context, Draft, invalid};
 
@@ -527,6 +527,7 @@ fn close<T: Tables>(
     run.ended_at = Some(context.at);
     let mut history = TaskHistory::load(context.tables, &run.release.pipeline, &run.environment)?;
     history.open.retain(|id| *id != run.id);
+    outcomes::note(context, &mut history, &run);
     if run.is_migration() && state == TaskState::Succeeded {
         let build = context.release(&run.release)?.build;
         let command = command_digest(&run.settings);

@@ -263,7 +263,10 @@ pub(crate) fn adopt_schedules<T: Tables>(
         let same =
             before.get(name).filter(|kept| (&kept.cron, &kept.time_zone) == (&cron, &time_zone));
         let served_until = same.map_or(context.at, |same| same.served_until);
-        history.schedules.insert(name.clone(), Schedule { cron, time_zone, served_until });
+        let worked_on = before.get(name).and_then(|kept| kept.worked_on.clone());
+        let failed = before.get(name).and_then(|kept| kept.failed.clone());
+        let schedule = Schedule { cron, time_zone, served_until, worked_on, failed };
+        history.schedules.insert(name.clone(), schedule);
     }
 
     if history.schedules != before {

@@ -5,12 +5,14 @@
 //!   (invariant 13)
 //! - `decide`: which target gets a run, and when its outcome counts as unknown
 //! - `jobs`: whether a detached deployment runs its scheduled jobs
+//! - `outcomes`: on which release a scheduled job last worked, and whether it has failed since
 //! - `lifecycle`: how rollouts, undeploys and removals affect runs
 
 pub(crate) mod apply;
 pub mod decide;
 mod jobs;
 pub(crate) mod lifecycle;
+mod outcomes;
 pub mod spec;
 #[cfg(any(test, feature = "testing"))]
 mod testing;

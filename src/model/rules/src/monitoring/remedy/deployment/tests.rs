@@ -352,7 +352,7 @@ fn fail_requests(site: &mut Site) {
     site.world.ok(EnvironmentAction::RecordFailingRequests {
         name: name("production"),
         pipeline: name("shop"),
-        failing: Some(FailingRequests { requests: 152, errors: 152, fault }),
+        failing: Some(FailingRequests { requests: 152, errors: 152, fault, ..Default::default() }),
     });
 }
 
@@ -420,7 +420,7 @@ fn irreversible_release_that_crashes_under_traffic_needs_a_fix() {
     site.world.ok(EnvironmentAction::RecordFailingRequests {
         name: name("production"),
         pipeline: name("shop"),
-        failing: Some(FailingRequests { requests: 152, errors: 152, fault }),
+        failing: Some(FailingRequests { requests: 152, errors: 152, fault, ..Default::default() }),
     });
     assert_eq!(site.remedies()[0], Remedy::from(Step::PushFix));
 }

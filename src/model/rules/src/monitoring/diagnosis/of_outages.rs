@@ -1,0 +1,241 @@
+//! Finds failures of what a deployment runs on or needs. No other release would mend them.
+
+use std::collections::BTreeSet;
+
+use roaring::RoaringBitmap;
+use swell_records::{
+    data::{Volume, Work},
+    domain::{CallableService, INTERNAL_PORTS},
+    fleet::{
+        Target, lost_of,
+        observation::{Observation, observation_key},
+    },
+    health::{HealthState, TargetHealth},
+    release::{Release, release_key},
+    rollout::{Deployment, TargetSample, accessories_of},
+    tables::{ReadTables, Scan, TablesError, key},
+    team::Owned,
+};
+use swell_values::{
+    ids::{DeploymentId, PipelineName, TargetName},
+    units::Millis,
+};
+
+use super::{AccessoryTrouble, Case, Cause};
+use crate::{monitoring::health::DeploymentHealth, rollout::migration};
+
+/// How long a reboot or a restart explains failures. Its errors are counted for a minute.
+const RESTART_EXPLAINS_FOR: Millis = Millis::from_secs(120);
+
+/// The most callees whose health is read.
+const CALLEES_MAX: usize = 20;
+
+/// The outages that go on now.
+pub(super) fn lasting<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, TablesError> {
+    let mut found = Vec::new();
+    let transfer = case.deployment.transfer.as_ref().filter(|hold| hold.is_switching);
+    let transferred = transfer.map(|hold| &hold.volume.deployment);
+    if transferred == Some(&case.deployment.id()) {
+        found.push(Cause::Transfer);
+    }
+    for accessory in accessories(case)? {
+        let trouble = if transferred == Some(&accessory.id()) {
+            Some(AccessoryTrouble::Transfer)
+        } else {
+            outage_of(case.tables, &accessory)?
+        };
+        found
+            .extend(trouble.map(|trouble| Cause::Accessory { accessory: accessory.id(), trouble }));
+    }
+
+    // The others make requests fail, but hardly the instances on other targets.
+    if case.health.failing.is_none() {
+        return Ok(found);
+    }
+    if gets_requests_in_vain(case)? {
+        found.extend(targets_away(case)?);
+    }
+    found.extend(running_migration(case)?);
+    for callee in callees(case)? {
+        let health = DeploymentHealth::as_shown(case.tables, &callee)?;
+        if health.failing.is_some() || health.state() == HealthState::Down {
+            found.push(Cause::CalleeFails(callee.id()));
+        }
+    }
+    Ok(found)
+}
+
+/// The outages that have just ended.
+pub(super) fn past<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, TablesError> {
+    let is_recent = |at| case.is_within(at, RESTART_EXPLAINS_FOR);
+    let mut found = Vec::new();
+    for accessory in accessories(case)? {
+        if accessory.interrupted_at.is_some_and(is_recent)
+            && outage_of(case.tables, &accessory)?.is_none()
+        {
+            let trouble = AccessoryTrouble::Restarted;
+            found.push(Cause::Accessory { accessory: accessory.id(), trouble });
+        }
+    }
+
+    // A reboot explains failed requests, but hardly an instance that keeps failing.
+    if !case.has_crashes() && case.deployment.rebooted_at.is_some_and(is_recent) {
+        found.push(Cause::Reboot);
+    }
+    let had_outage = case.health.failing.is_some_and(|failing| failing.outage_at.is_some());
+    if had_outage && found.is_empty() && lasting(case)?.is_empty() {
+        found.push(Cause::OutageEnded);
+    }
+    Ok(found)
+}
+
+/// What may contribute to the failures, and rules nothing else out.
+pub(super) fn possible<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, TablesError> {
+    let mut found = Vec::from_iter(failing_target(case)?);
+    for accessory in accessories(case)? {
+        let volumes = Volume::of(case.tables, &accessory.id())?;
+        let mut jobs = volumes.iter().filter_map(|volume| volume.job.as_ref());
+        if jobs.any(|job| matches!(job.work, Work::Snapshot { .. })) {
+            let trouble = AccessoryTrouble::Snapshot;
+            found.push(Cause::Accessory { accessory: accessory.id(), trouble });
+        }
+    }
+    Ok(found)
+}
+
+/// The targets that should run an instance, and whose agents do not answer.
+pub(super) fn targets_away<T: ReadTables>(
+    case: &Case<'_, T>,
+) -> Result<Option<Cause>, TablesError> {
+    let away = away_with_instances(case.health);
+    if away.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Cause::TargetsAway(TargetSample::of(case.tables, &away)?)))
+}
+
+fn away_with_instances(health: &DeploymentHealth) -> RoaringBitmap {
+    let used = health.services.values().fold(RoaringBitmap::new(), |all, it| all | &it.targets);
+    used & health.targets(TargetHealth::Unreachable)
+}
+
+/// Whether requests depend on a target that is away. Gateways avoid a lost one if they can, so a
+/// machine that died last week does not explain today's failures.
+fn gets_requests_in_vain<T: ReadTables>(case: &Case<'_, T>) -> Result<bool, TablesError> {
+    let away = away_with_instances(case.health);
+    let mut unserved = case.health.services.values().filter(|service| service.serving == 0);
+    Ok(lost_of(case.tables, &away)? != away || unserved.any(|it| !it.targets.is_disjoint(&away)))
+}
+
+/// The first unhealthy target, if its trouble looks like its own.
+fn failing_target<T: ReadTables>(case: &Case<'_, T>) -> Result<Option<Cause>, TablesError> {
+    let unhealthy = case.health.targets(TargetHealth::Unhealthy);
+    let Some(first) = unhealthy.min() else { return Ok(None) };
+    let seen: Option<Observation> =
+        case.tables.get(&observation_key(&case.deployment.id(), first))?;
+    let failure = seen.and_then(|seen| seen.report.failure);
+    let is_machine = failure.is_some_and(|failure| failure.service.is_none());
+    // During a rollout, the healthy targets may simply run the other release.
+    let works_elsewhere =
+        case.rollout.is_none() && case.health.count(TargetHealth::Healthy) > unhealthy.len();
+    if !is_machine && !works_elsewhere {
+        return Ok(None);
+    }
+    Ok(name_of(case.tables, first)?.map(Cause::TargetFails))
+}
+
+fn name_of<T: ReadTables>(tables: &T, target: u32) -> Result<Option<TargetName>, TablesError> {
+    Ok(tables.get::<Target>(&key(target))?.map(|target| target.info.name))
+}
+
+/// The accessories that should be running.
+fn accessories<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Deployment>, TablesError> {
+    let mut all = accessories_of(case.tables, &case.deployment.id())?;
+    all.retain(|accessory| accessory.stable.is_some());
+    Ok(all)
+}
+
+/// Why `accessory` does not serve. None if it does.
+fn outage_of<T: ReadTables>(
+    tables: &T,
+    accessory: &Deployment,
+) -> Result<Option<AccessoryTrouble>, TablesError> {
+    let health = DeploymentHealth::as_shown(tables, accessory)?;
+    let Some(service) = health.services.values().find(|it| it.serving == 0) else {
+        return Ok(None);
+    };
+    if let Some(away) = away_with_instances(&health).min()
+        && let Some(name) = name_of(tables, away)?
+    {
+        return Ok(Some(AccessoryTrouble::TargetAway(name)));
+    }
+    Ok(Some(if service.starting > 0 { AccessoryTrouble::Starting } else { AccessoryTrouble::Down }))
+}
+
+/// The migration of the running rollout, unless it has ended or requests failed well before it.
+fn running_migration<T: ReadTables>(case: &Case<'_, T>) -> Result<Option<Cause>, TablesError> {
+    // An aborted rollout ends at once, and leaves its migration running.
+    let last = case.deployment.history.first().map(|past| case.tables.get(&key(past.rollout.0)));
+    let last = last.transpose()?.flatten();
+    let since = case.health.failing.and_then(|failing| failing.since);
+    for rollout in case.rollout.iter().chain(&last) {
+        if let Some(migration) = migration::of(case.tables, rollout)?
+            && migration.ended_at.is_none()
+            && since.is_none_or(|since| since >= migration.started_at)
+        {
+            return Ok(Some(Cause::MigrationRunning { rollout: rollout.id, migration }));
+        }
+    }
+    Ok(None)
+}
+
+/// The deployments of the same environment that this one is known to call: those that list it in
+/// `callers`, and those of its own team whose hosts are in its variables.
+fn callees<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Deployment>, TablesError> {
+    let Deployment { pipeline, environment, .. } = case.deployment;
+    let team_of = |name: &PipelineName| Owned::Pipeline(name.owner()).team(case.tables);
+    let team = team_of(pipeline)?;
+
+    let mut names = BTreeSet::new();
+    let scan = Scan::prefix(key(environment.as_str()));
+    for callable in case.tables.scan::<CallableService>(&scan, INTERNAL_PORTS.into())? {
+        if callable.exposure.callers.iter().any(|caller| caller.pipeline == *pipeline) {
+            names.insert(callable.service.pipeline);
+        }
+    }
+    for name in named_in_variables(case)?.into_iter().take(CALLEES_MAX) {
+        if team_of(&name)? == team {
+            names.insert(name);
+        }
+    }
+
+    names.remove(pipeline);
+    let load = |name| Deployment::load(case.tables, &DeploymentId::new(name, environment));
+    names.iter().take(CALLEES_MAX).map(load).collect()
+}
+
+/// The pipelines whose hosts, such as `web.auth.production`, the stable release's variables name.
+fn named_in_variables<T: ReadTables>(
+    case: &Case<'_, T>,
+) -> Result<BTreeSet<PipelineName>, TablesError> {
+    let environment = &case.deployment.environment;
+    let stable = case.deployment.stable.as_ref().map(|id| case.tables.get(&release_key(id)));
+    let Some(Release { file, .. }) = stable.transpose()?.flatten() else {
+        return Ok(BTreeSet::new());
+    };
+
+    let shared = file.environment.get(environment).map(|settings| &settings.env);
+    let variables = file.service.values().map(|service| &service.env).chain(shared);
+    let is_separator = |letter: char| !letter.is_alphanumeric() && !"-_.".contains(letter);
+    let hosts = variables.flat_map(|all| all.values()).flat_map(|it| it.split(is_separator));
+    let pipeline_of = |host: &str| {
+        let (_, rest) = host.split_once('.')?;
+        let (pipeline, rest) = rest.split_once('.')?;
+        if rest.split('.').next() == Some(environment.as_str()) {
+            pipeline.parse().ok()
+        } else {
+            None
+        }
+    };
+    Ok(hosts.filter_map(pipeline_of).collect())
+}
