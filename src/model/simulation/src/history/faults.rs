@@ -1,7 +1,10 @@
 //! Faults of machines and networks: servers that fall silent, agents that move, restart or are
 //! replaced, and outages of all servers.
 
-use swell_records::fleet::{FleetAction, TARGET_GRACE};
+use swell_records::{
+    cluster::Cluster,
+    fleet::{FleetAction, TARGET_GRACE},
+};
 use swell_values::ids::EnvironmentName;
 
 use super::{History, Step};
@@ -54,10 +57,18 @@ impl History {
         self.lead(FleetAction::RecordSilence { targets: silent })?;
         self.end_session(agent);
         self.say_presence()?;
-        self.lead(FleetAction::RecordSilence { targets: Default::default() })?;
+        self.end_silence()?;
         self.world.now.0 += TARGET_GRACE.0;
         let targets = self.agents[agent].target.into_iter().collect();
         self.lead(FleetAction::DeclareLost { targets })
+    }
+
+    /// Lets the leader record that no agent with a session is silent.
+    pub(super) fn end_silence(&mut self) -> Step {
+        if Cluster::load(&self.world.tables).unwrap().silent_targets.is_empty() {
+            return Ok(());
+        }
+        self.lead(FleetAction::RecordSilence { targets: Default::default() })
     }
 
     /// Cuts off every target of an environment, as a broken switch does.

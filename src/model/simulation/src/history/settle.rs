@@ -96,6 +96,7 @@ impl History {
         for _ in 0..ROUNDS_MAX {
             let before = self.progress;
             self.calm_round()?;
+            self.end_silence()?;
             self.end_rechecks()?;
             let builds =
                 Vec::from_iter(state::open_builds(&self.world.tables).into_iter().cloned());

@@ -60,6 +60,13 @@ pub fn action<T: ReadTables>(
             Some(refused) => repeated(tables, &change, refused)?,
             None => None,
         },
+        Remedy::Data(DataRemedy::AllowRevokedSecrets) => match refused {
+            Some(Action::Data(DataAction::Restore(request))) => {
+                let request = RestoreRequest { allows_revoked_secrets: true, ..request.clone() };
+                Some(DataAction::Restore(request).into())
+            }
+            _ => None,
+        },
         remedy => as_given(remedy),
     })
 }
