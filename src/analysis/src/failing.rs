@@ -3,6 +3,7 @@
 
 use crate::{
     concern::Count,
+    timeline::Slot,
     totals::{Figures, Totals},
 };
 
@@ -31,6 +32,15 @@ pub fn health_figures(totals: &Totals, was_failing: bool) -> Figures {
     };
     let in_full = figures(bounded.plus(main));
     if is_failing(in_full, was_failing) { in_full } else { figures(bounded) }
+}
+
+impl From<&Totals> for Slot {
+    /// The watch looks only at the failures that users got.
+    fn from(totals: &Totals) -> Self {
+        let Figures { requests, errors, p50_us, .. } = totals.figures();
+        let weighted_us = p50_us.unwrap_or(0).saturating_mul(requests);
+        Self { requests, errors: unsaved(totals, errors), weighted_us }
+    }
 }
 
 /// The part of `errors` that reached users. It is not known which of the saved requests were

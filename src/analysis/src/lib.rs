@@ -6,14 +6,13 @@
 //! second.
 //!
 //! - `split`: weights, users and arms
-//! - `totals`, `histogram`, `recent`: counts and latencies of requests
+//! - `totals`, `histogram`, `recent`, `timeline`: counts and latencies of requests
 //! - `observation`, `ending`, `route`, `source`: one exchange, its class, its route and its sender
 //! - `profile`, `main_clients`: what a release usually serves, how fast, and to whom
 //! - `recorder`, `report`, `bounded`: what a gateway measures during a bake
 //! - `judge`, `limits`, `concern`, `carried`: the judgment, and what a verdict stores of it
 //! - `signal`, `signals`: the ways to compare two releases, behind one interface
 //! - `sequential`, `plain`, `wide`, `statistics`: the tests that signals share
-//! - `contrast`: which of two releases fails more, in either direction
 //! - `fuse`, `failing`: simple rules that need no judge
 //! - `flood`: whether one address makes most of the load
 //! - `detectable`: how small a regression the judge can detect with a given amount of traffic
@@ -22,7 +21,6 @@
 mod bounded;
 mod carried;
 mod concern;
-mod contrast;
 mod detectable;
 mod ending;
 mod failing;
@@ -46,12 +44,12 @@ mod signals;
 mod source;
 mod split;
 mod statistics;
+mod timeline;
 mod totals;
 mod wide;
 
 pub use carried::Carried;
 pub use concern::{Concern, Count, Details, RouteFigures, Severity, Symptom};
-pub use contrast::{Contrast, contrast};
 pub use detectable::detectable_error_rate;
 pub use ending::{Class, Ending};
 pub use failing::{health_figures, is_failing};
@@ -69,4 +67,5 @@ pub use route::Route;
 pub use signal::Context;
 pub use source::{Quota, Source, Sources};
 pub use split::{Arm, Shares, User, Weight};
+pub use timeline::{Slot, TIMELINE_SECONDS, Timeline};
 pub use totals::{Figures, Outcome, Totals};

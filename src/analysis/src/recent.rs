@@ -6,10 +6,9 @@ use crate::{
     ending::Class,
     observation::{Familiarity, Observation},
     source::Quota,
+    timeline::{SLOT_SECONDS, Slot, TIMELINE_SLOTS, Timeline},
     totals::{HealthCounts, Totals},
 };
-
-const SLOT_SECONDS: u64 = 5;
 
 /// Number of completed slots that are kept in addition to the current one.
 const SLOTS: u64 = 60;
@@ -95,6 +94,18 @@ impl Recent {
             }
         }
         sum
+    }
+
+    /// The last minute, slot by slot.
+    pub fn timeline(&self, now_second: u64) -> Timeline {
+        let mut slots = [Slot::default(); TIMELINE_SLOTS];
+        for (number, totals) in &self.slots {
+            let age = (now_second / SLOT_SECONDS).saturating_sub(*number);
+            if let Some(slot) = usize::try_from(age).ok().and_then(|age| slots.get_mut(age)) {
+                *slot = slot.plus(totals.into());
+            }
+        }
+        slots.into_iter().collect()
     }
 
     fn move_back(&mut self, slots: u64) {

@@ -106,14 +106,6 @@ pub(crate) fn errors<const MAX: usize>(report: &Report, marks: &Marks<MAX>, rule
     bet.evidence(Tally { new: lasting_users(report, marks, rules.shares), ..users })
 }
 
-/// Evidence that more users of the old release have failures.
-pub(crate) fn errors_of_control(report: &Report, rules: &Rules) -> f64 {
-    let bet = Bet::on_errors(rules.shares, rules.limits);
-    let users = failed_users(&report.marks, rules.shares);
-    let lasting = users.control - users_in_bursts(&report.marks, rules.shares, Side::Control);
-    Bet { chance: 1.0 - bet.chance, ..bet }.evidence(Tally { new: lasting, control: users.new })
-}
-
 /// The new release's users with a failure.
 ///
 /// A single restart fails many users at once, so bursts are not counted. A user who fails again

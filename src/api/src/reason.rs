@@ -93,6 +93,7 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
                 targets(sample)
             )
         }
+        WaitReason::Withdrawal => format!("the watch, which has withdrawn {}", compared.new),
         WaitReason::Checks { gates } => judgment::awaited(gates),
         WaitReason::Convergence { targets: sample, remaining } => {
             format!("{} to become healthy (at most {remaining} more)", targets(sample))
@@ -202,13 +203,9 @@ pub fn block(reason: &BlockReason) -> String {
             format!("the snapshot of {} before the migration failed", volume.deployment.pipeline)
         }
         BlockReason::Restart => "targets are restarting in this environment".to_owned(),
-        BlockReason::Recheck { rollout, is_held: false } => {
-            format!("the release of {rollout} is being compared with the old one")
+        BlockReason::Withdrawal { rollout } => {
+            format!("the release of {rollout} is withdrawn for a moment, to see whether that helps")
         }
-        BlockReason::Recheck { rollout, is_held: true } => format!(
-            "half of the users stay on the release before {rollout}; \
-             decide with `swell rollback` or `swell promote {rollout}`"
-        ),
         BlockReason::Window { name, until } => {
             format!("the environment is in its freeze window {name} until {}", utc_text(until.0))
         }
@@ -278,6 +275,12 @@ pub fn pause(reason: &PauseReason, compared: &Compared) -> Option<String> {
             };
             Some(format!("{}{traffic}; {AFTER_A_CHECK}", evidence(reason, compared)))
         }
+        PauseReason::NoWayBack(reason @ Evidence::Watch(_)) => Some(evidence(reason, compared)),
+        PauseReason::NoWayBack(reason) => Some(format!(
+            "{}; but {} does worse, so users stay where they are",
+            evidence(reason, compared),
+            compared.old
+        )),
         PauseReason::Inconclusive(reason) => {
             Some(format!("{}; {AFTER_A_CHECK}", evidence(reason, compared)))
         }
@@ -301,6 +304,9 @@ pub fn why(rollout: &RolloutHead) -> Option<String> {
             Some(format!("an upload claims to be of {branch}, which deploys automatically"))
         }
         StartReason::NeededBy(deploy) => Some(format!("{deploy} needs this accessory")),
+        StartReason::Cleared(earlier) => {
+            Some(format!("{earlier} was taken back, and the old release did no better"))
+        }
         StartReason::Follows(other) => Some(format!("{} follows {other}", rollout.environment)),
         StartReason::Watch { rollout: watched, evidence: found } => {
             let reversed =
@@ -429,6 +435,7 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
         }
         Evidence::Disturbed(Disturbance::Flood { service }) => judgment::flood(service.as_str()),
         Evidence::Process(found) => crate::processes::sentence(found, &compared.new),
+        Evidence::Watch(found) => crate::traffic::finding::sentence(found, compared),
         Evidence::Maintenance => judgment::MAINTENANCE.to_owned(),
         Evidence::TimedOutUnderLoad { failed } => format!(
             "probes timed out on {} under the full traffic, which may be overload",

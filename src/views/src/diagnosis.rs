@@ -61,14 +61,11 @@ fn summary(cause: &Cause) -> String {
         Cause::Release { release, suspicion, way_back } => {
             of_release(release, *suspicion) + &of_way_back(way_back)
         }
-        Cause::RollbackMadeWorse(left) => format!("{left} worked until a rollback left it"),
+        Cause::RollbackMadeWorse(left) => format!("{left} did better, until a rollback left it"),
         Cause::Unexplained => "no deploy, machine or accessory explains the failures".to_owned(),
 
         Cause::WithdrawalRunning(rollout) => {
             format!("users are back on the release before {rollout}, to see whether that helps")
-        }
-        Cause::WithdrawalHeld(rollout) => {
-            format!("half of the users stay on the release before {rollout}")
         }
         Cause::OutageElsewhere(release) => {
             format!("the failures went on without {release}, so their cause is elsewhere")
@@ -79,6 +76,11 @@ fn summary(cause: &Cause) -> String {
         Cause::MigrationBrokeBoth { migration, snapshots, .. } => {
             format!("{} broke both releases, and {}", named(migration), saved_in(snapshots))
         }
+        Cause::DataChanged { release, migration, snapshots, .. } => format!(
+            "the failures began with {release}, but {} may have changed the data, and {}",
+            migration.as_ref().map_or_else(|| "its new image".to_owned(), named),
+            saved_in(snapshots)
+        ),
         Cause::OldIsWorse { old, new } => {
             format!("{old} fails more than {new}, so going back would not help")
         }

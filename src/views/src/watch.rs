@@ -4,15 +4,12 @@ use swell_api::{
     reason,
     traffic::{judgment::Compared, watch::WatchView},
 };
-use swell_records::rollout::{Deployment, watch::WatchOutcome};
+use swell_records::rollout::Deployment;
 
 /// The watch of `deployment`, if there is something to show.
 pub(crate) fn watch_view(deployment: &Deployment) -> Option<WatchView> {
     let watch = deployment.watch.as_ref()?;
     let compared = Compared { old: watch.old.to_string(), ..Compared::with_new(&watch.new) };
-    let blame = match &watch.outcome {
-        Some(WatchOutcome::RolledBack(evidence)) => Some(reason::evidence(evidence, &compared)),
-        _ => None,
-    };
-    WatchView::of(deployment, blame)
+    let blame = watch.blame.as_ref().map(|evidence| reason::evidence(evidence, &compared));
+    WatchView::of(deployment, &compared, blame)
 }

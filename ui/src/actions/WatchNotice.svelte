@@ -1,4 +1,4 @@
-<!-- What the watch has found since a release reached all users, with the ways to end a held recheck. -->
+<!-- What the watch has found by comparing with the time before, with the ways to end a withdrawal. -->
 <script lang="ts">
   import type { Rollout } from "../api/types";
   import Notice from "../components/Notice.svelte";
@@ -7,11 +7,12 @@
 
   let { of }: { of: Pick<Rollout, "pipeline" | "environment" | "watch"> } = $props();
   const { pipeline, environment, watch } = $derived(of);
+  const isCalm = $derived(watch?.state === "not-at-fault" || watch?.state === "probation");
 </script>
 
 {#if watch && watch.state !== "watching" && watch.state !== "kept"}
-  <Notice tone={watch.state === "not-at-fault" ? "idle" : "warn"} text={watch.summary} hint={watch.hint}>
-    {#if watch.state === "held"}
+  <Notice tone={isCalm ? "idle" : "warn"} text={watch.summary} hint={watch.hint}>
+    {#if watch.state === "comparing"}
       <ActionButton action={rollBack(pipeline, environment)} small />
       <ActionButton action={keep(pipeline, environment, watch.rollout)} small />
     {/if}

@@ -1,4 +1,4 @@
-//! Takes the readings for the watch after a switch and after a flag's change.
+//! Takes the readings for the watch over a release and after a flag's change.
 //! `rules::rollout::watch` and `rules::workload::flag::watch` decide what follows from them.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -10,17 +10,15 @@ use swell_records::{
 };
 use swell_rules::{
     monitoring::failure_rise::Rise,
-    rollout::{
-        checks::compare,
-        watch::{WatchReading, WatchTimers, next_watch_step},
-    },
+    network::service_names::callees,
+    rollout::watch::{WatchReading, WatchTimers, next_watch_step},
     workload::flag::watch::next_flag_step,
 };
-use swell_values::{ids::DeploymentId, units::Millis};
-use swell_wire::{
-    interfaces::SessionSink as _,
-    routing::traffic::{RecentTotals, TrialKey},
+use swell_values::{
+    ids::{DeploymentId, RolloutId},
+    units::Millis,
 };
+use swell_wire::{interfaces::SessionSink as _, routing::traffic::RecentTotals};
 
 use crate::{
     reconcile::{
@@ -31,16 +29,23 @@ use crate::{
 
 const READ_EVERY: Duration = Duration::from_secs(1);
 
+/// A deployment without requests is looked at this much less often. Thousands of them may be on
+/// probation, and only their probes can change.
+const IDLE_EVERY: u64 = 5;
+
 /// Looks at each deployment that is watched.
 #[derive(Default)]
 pub(crate) struct WatchTask {
     timers: BTreeMap<DeploymentId, Timers>,
+    runs: u64,
 }
 
 #[derive(Default)]
 struct Timers {
     release: WatchTimers,
     flags: Rise,
+    /// What the release of this rollout calls.
+    callees: Option<(RolloutId, Vec<DeploymentId>)>,
 }
 
 impl PeriodicTask for WatchTask {
@@ -55,14 +60,18 @@ impl PeriodicTask for WatchTask {
         }
 
         let recent = context.sessions.recent_traffic(None).await;
+        self.runs += 1;
         for id in watched {
+            let is_idle = recent.releases_of(&id).next().is_none() && self.timers.contains_key(&id);
+            if is_idle && !self.runs.is_multiple_of(IDLE_EVERY) {
+                continue;
+            }
             let deployment = Deployment::load(&context.node.view(), &id)?;
             let timers = self.timers.entry(id).or_default();
             let rate = recent.of_serving_releases(&deployment).figures().into();
             let now = context.node.now();
             let of_flags = next_flag_step(&deployment, rate, &mut timers.flags, monotonic(), now);
-            let of_release =
-                release_step(context, &deployment, &recent, &mut timers.release).await?;
+            let of_release = release_step(context, &deployment, &recent, timers)?;
 
             let actions = [of_flags.map(Action::from), of_release.map(Action::from)];
             for action in actions.into_iter().flatten() {
@@ -80,36 +89,21 @@ fn monotonic() -> Millis {
     Millis(awake_clock::now().as_millis() as u64)
 }
 
-async fn release_step(
+fn release_step(
     context: &LeaderContext,
     deployment: &Deployment,
     recent: &RecentTotals,
-    timers: &mut WatchTimers,
+    timers: &mut Timers,
 ) -> Result<Option<RolloutAction>, TablesError> {
-    let Some((watch, split)) = deployment.open_watch().zip(deployment.split.as_ref()) else {
-        *timers = WatchTimers::default();
-        return Ok(None);
-    };
-    let rollout: Option<RolloutHead> = context.node.view().get(&key(watch.rollout.0))?;
-    let Some(rollout) = rollout else { return Ok(None) };
+    let view = context.node.view();
+    let Some(watch) = deployment.open_watch() else { return Ok(None) };
+    let Some(rollout) = view.get::<RolloutHead>(&key(watch.rollout.0))? else { return Ok(None) };
 
-    let mut comparisons = Vec::new();
-    if let Some(round) = deployment.recheck().and(TrialKey::of(deployment)) {
-        let traffic = context.sessions.trial_traffic(round).await;
-        comparisons = compare(&rollout, split, &traffic);
-    }
-    let reading = WatchReading {
-        new: recent.of_release(deployment, &watch.new).figures().into(),
-        old: recent.of_release(deployment, &watch.old).figures().into(),
-        comparisons,
-        monotonic: monotonic(),
+    let called = match timers.callees.take().filter(|(of, _)| *of == rollout.id) {
+        Some((_, called)) => called,
+        None => callees(&view, &watch.new, &deployment.environment)?,
     };
-    next_watch_step(
-        &context.node.view(),
-        deployment,
-        &rollout,
-        &reading,
-        timers,
-        context.node.now(),
-    )
+    let reading = WatchReading::of(recent, &deployment.id(), watch, &called, monotonic());
+    timers.callees = Some((rollout.id, called));
+    next_watch_step(&view, deployment, &rollout, &reading, &mut timers.release, context.node.now())
 }

@@ -57,7 +57,7 @@ fn failures(case: &Case<'_>, old: &Totals, notes: &Notes) -> Option<Concern> {
         return None;
     }
 
-    // A pause must not forestall a rollback by an earlier signal, or a recheck.
+    // A pause must not forestall a rollback by an earlier signal, or a withdrawal.
     let is_urgent = shares.has_control()
         && !notes.is_leaning
         && seconds >= URGENT_SECONDS_MIN

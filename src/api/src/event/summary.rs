@@ -86,19 +86,17 @@ pub fn summary(event: &Event) -> String {
         EventKind::RolloutBakesSkipped => rollout("skips its bakes"),
         EventKind::RolloutStepRepeated => rollout("repeats its step"),
         EventKind::RolloutBakeChanged => rollout("changed the length of its bake"),
-        EventKind::RolloutRecheckStarted => {
-            format!("{release} is compared with the old release again in {environment}")
+        EventKind::RolloutWithdrawn => {
+            format!("{release} is withdrawn in {environment} for a test")
         }
-        EventKind::RolloutRecheckHeld => {
-            format!("{release} has only half of the users in {environment}, and needs a decision")
+        EventKind::RolloutWithdrawalEnded => {
+            format!("{release} was withdrawn in {environment} for a test, and returns")
         }
-        EventKind::RolloutRecheckEnded => {
-            format!("{release} was compared again in {environment}, and keeps its users")
+        EventKind::RolloutWatchAlerted => format!("Failures of {pipeline} rose in {environment}"),
+        EventKind::RolloutProbationEnded => format!("{release} is off probation in {environment}"),
+        EventKind::RolloutReleaseKept => {
+            format!("{release} was given its users again in {environment}")
         }
-        EventKind::RolloutRecheckSkipped => {
-            format!("Failures of {release} rose in {environment}, and it is not rolled back")
-        }
-        EventKind::RolloutReleaseKept => format!("{release} was given all users in {environment}"),
         EventKind::RolloutWatchFailed => {
             format!("{release} failed in {environment} after its rollout, and is rolled back")
         }

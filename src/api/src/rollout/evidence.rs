@@ -39,6 +39,9 @@ pub enum EvidenceView {
     Fuse { gateway: String, service: String },
     /// The processes of a service look worse. `signal` is `errors`, `cpu` or `memory`.
     Process { service: String, signal: String },
+    /// The watch compared with the time before the rollout. `finding` is a name such as
+    /// `failures-returned` or `migration-broke-both`, and `migration` the id of that task's run.
+    Watch { finding: String, migration: Option<String> },
     /// Gateways sent no measurements.
     GatewaysSilent { names: Vec<String>, count: u64 },
     /// Users got the maintenance page.
@@ -89,6 +92,10 @@ impl EvidenceView {
             Evidence::Process(found) => Self::Process {
                 service: found.service.to_string(),
                 signal: found.symptom.name().to_owned(),
+            },
+            Evidence::Watch(finding) => Self::Watch {
+                finding: finding.kind.name().to_owned(),
+                migration: finding.migration.map(|migration| migration.run.to_string()),
             },
             Evidence::Maintenance => Self::Maintenance,
             Evidence::GatewaysSilent { names, count } => Self::GatewaysSilent { names, count },

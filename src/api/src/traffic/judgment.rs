@@ -369,6 +369,7 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
              blocked; list a proxy of yours in `trusted_proxies`"
                 .to_owned()
         }
+        Evidence::Watch(_) => format!("read {logs}, and deploy a fix"),
         Evidence::Process(found) => crate::processes::hint(found, rollout),
         Evidence::Maintenance => format!(
             "run `{}` before you resume; `swell deploy --now` needs no users",

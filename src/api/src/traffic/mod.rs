@@ -4,6 +4,7 @@
 pub mod analysis;
 pub mod concern;
 pub mod domain;
+pub mod finding;
 pub mod history;
 pub mod judgment;
 pub mod watch;
@@ -72,7 +73,7 @@ impl SplitView {
     fn of(split: &Split) -> Self {
         let regions = split.trial().into_iter().flat_map(|trial| &trial.regions);
         let phase = match split.phase {
-            SplitPhase::Trial(_) | SplitPhase::Recheck { .. } => SplitState::Trial,
+            SplitPhase::Trial(_) | SplitPhase::Suspended { .. } => SplitState::Trial,
             SplitPhase::Complete { .. } => SplitState::Complete,
             SplitPhase::Withdrawn => SplitState::Withdrawn,
         };

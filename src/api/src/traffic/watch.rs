@@ -6,18 +6,21 @@ use swell_records::{
     remedy::Remedy,
     rollout::{
         Deployment, Settings, SplitPhase,
+        finding::{Finding, FindingKind, Obstacle},
         state::BakeFit,
-        watch::{Obstacle, RecheckStage, Watch, WatchOutcome},
+        watch::{Depth, Symptom, Watch, WatchPhase, Withdrawal},
     },
 };
 use swell_values::{
-    ids::{DeploymentId, FlagName, RolloutId},
-    subject::Subject,
+    ids::{DeploymentId, FlagName},
     units::Millis,
 };
 use utoipa::ToSchema;
 
-use super::judgment::failed_of;
+use super::{
+    finding::{self, cause_of},
+    judgment::{Compared, failed_of},
+};
 use crate::{open::Open, remedy};
 
 /// State of the watch over a release.
@@ -26,21 +29,21 @@ use crate::{open::Open, remedy};
 pub enum WatchState {
     /// Failures have not risen.
     Watching,
-    /// Failures rose, and some users are back on the old release for a comparison.
+    /// The same, and the release has not served enough users to be trusted.
+    Probation,
+    /// Failures rose, and the release is withdrawn to see whether they end.
     Comparing,
-    /// Half of the users stay on the old release until a person decides.
-    Held,
-    /// The new release was clearly worse.
+    /// The failures came with the release.
     RolledBack,
-    /// The comparison found nothing against the new release, which has all users again.
+    /// A withdrawal found nothing against the release, which has its users again.
     NotAtFault,
-    /// Failures rose, but users may not be moved back automatically.
+    /// Failures rose, and going back is not safe or would not help.
     Alerted,
-    /// A person gave all users to the new release.
+    /// A person ended a withdrawal in favor of the release.
     Kept,
 }
 
-/// The watch over a release that has reached all users while the old release is warm.
+/// The watch, which compares a deployment with the time before its rollout.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct WatchView {
     /// Id of the rollout whose release is watched.
@@ -50,16 +53,20 @@ pub struct WatchView {
     pub state: Open<WatchState>,
     /// What the watch has found, as text.
     pub summary: String,
-    /// What a person can do. Null if there is nothing to do.
+    /// What a person can do. Null if there is nothing to do, or if the diagnosis says it.
     pub hint: Option<String>,
-    /// Number of times that users were moved back for a comparison, at most 2.
-    pub rechecks: u32,
+    /// Number of withdrawals, at most 2.
+    #[serde(rename = "rechecks")]
+    pub withdrawals: u32,
+    /// Name of the latest conclusion, such as `elsewhere` or `moved-forward`. Null without one.
+    #[serde(default)]
+    pub finding: Option<String>,
 }
 
 impl WatchView {
-    /// The watch of `deployment`. It is shown while the old release is warm, and after its rollback
-    /// until the next deploy. `blame` words the evidence of that rollback.
-    pub fn of(deployment: &Deployment, blame: Option<String>) -> Option<Self> {
+    /// The watch of `deployment`, if it has something to say. `blame` words the evidence of its
+    /// rollback.
+    pub fn of(deployment: &Deployment, compared: &Compared, blame: Option<String>) -> Option<Self> {
         let watch = deployment.watch.as_deref()?;
         let Watch { rollout, old, new, .. } = watch;
         let view = |state, summary, hint| Self {
@@ -67,64 +74,83 @@ impl WatchView {
             state: Open::Known(state),
             summary,
             hint,
-            rechecks: watch.rechecks,
+            withdrawals: watch.withdrawals,
+            finding: watch.finding.as_ref().map(|finding| finding.kind.name().to_owned()),
         };
         let id = deployment.id();
-        let rollback = format!("`{}`", rollback_command(&id));
         let logs = format!("`swell logs {} --env {}`", id.pipeline, id.environment);
 
-        let split = deployment.split.as_ref().filter(|split| split.rollout == *rollout)?;
-        if split.phase == SplitPhase::Withdrawn {
-            let summary = format!("{new} was rolled back after it had all users: {}", blame?);
+        if let Some(withdrawal) = deployment.withdrawal() {
+            let hint = format!("wait for the result, or go back now with `{}`", rollback(&id));
+            return Some(view(WatchState::Comparing, withdrawn(watch, withdrawal), Some(hint)));
+        }
+        if let Some(found) = &watch.finding {
+            let summary = finding::sentence(found, compared);
+            return Some(view(state_of(found), summary, hint_of(found, &logs)));
+        }
+        if let Some(blame) = blame {
+            let when = if watch.switched_at.is_some() { " after it had all users" } else { "" };
+            let summary = format!("{new} was rolled back{when}: {blame}");
             let hint = format!("read {logs}, and deploy a fix");
             return Some(view(WatchState::RolledBack, summary, Some(hint)));
         }
 
-        let comparing = |share| {
-            let summary =
-                format!("{new} began to do worse, so {share} of the users are on {old} to compare");
-            let hint = format!("wait for the result, or go back now with {rollback}");
-            view(WatchState::Comparing, summary, Some(hint))
-        };
-        Some(match (deployment.recheck().map(|recheck| recheck.stage), &watch.outcome) {
-            (Some(RecheckStage::Tenth), _) => comparing("10%"),
-            (Some(RecheckStage::Half), _) => comparing("half"),
-            (Some(RecheckStage::Relief), _) => comparing("95%"),
-            (Some(RecheckStage::Held(cause)), _) => {
-                let summary =
-                    format!("half of the users stay on {old}: {}", cause_of(cause.name()));
-                view(WatchState::Held, summary, Some(held_hint(&id, *rollout)))
-            }
-            _ if super::percent(split.weight()) < 100.0 => return None,
-            (None, Some(WatchOutcome::Returned(cause))) => {
-                let summary = format!("{new} has all users again: {}", cause_of(cause.name()));
-                view(WatchState::NotAtFault, summary, None)
-            }
-            (None, Some(WatchOutcome::Alerted(obstacle))) => {
-                let why = cause_of(obstacle.name());
-                let summary = format!("failures of {new} rose, but it keeps its users: {why}");
-                let hint = match obstacle {
-                    Obstacle::Flag(_) => None,
-                    Obstacle::Task(run) => Some(format!("read {logs} and `swell task logs {run}`")),
-                    Obstacle::Irreversible | Obstacle::NotDeployable => {
-                        Some(format!("read {logs}"))
-                    }
-                    _ => Some(format!("read {logs}; if the release is at fault, run {rollback}")),
-                };
-                view(WatchState::Alerted, summary, hint)
-            }
-            (None, Some(WatchOutcome::Kept)) => {
+        let phase = deployment.split.as_ref().map(|split| &split.phase);
+        let is_warm = matches!(phase, Some(SplitPhase::Complete { .. }));
+        let has_all_users =
+            deployment.stable.as_ref() == Some(new) && deployment.rollback.is_none();
+        Some(match watch.phase {
+            WatchPhase::Over if has_all_users && is_warm => {
                 view(WatchState::Kept, format!("a person gave all users to {new}"), None)
             }
-            (None, _) => {
+            WatchPhase::Watching if has_all_users && is_warm => {
                 view(WatchState::Watching, format!("{new} is watched while {old} is warm"), None)
             }
+            WatchPhase::Watching if has_all_users && watch.probation_until.is_some() => {
+                let summary = format!("{new} is on probation until it has served enough users");
+                view(WatchState::Probation, summary, None)
+            }
+            _ => return None,
         })
     }
 
     /// Whether the watch has found something that a person should know.
     pub fn is_notable(&self) -> bool {
-        !matches!(self.state.known(), Some(WatchState::Watching | WatchState::Kept))
+        use WatchState::{Kept, Probation, Watching};
+        !matches!(self.state.known(), Some(Watching | Probation | Kept))
+    }
+}
+
+fn withdrawn(Watch { old, new, .. }: &Watch, withdrawal: Withdrawal) -> String {
+    let what = match withdrawal.trigger.symptom {
+        Symptom::Failures => "failures rose",
+        Symptom::CalleeFailures => "failures rose in a service that it calls",
+        Symptom::Latency { .. } => "answers became slow",
+    };
+    let how = match withdrawal.depth {
+        Depth::Users => format!("all users are on {old}"),
+        Depth::Instances => format!("{old} runs in its place"),
+    };
+    format!("{what}, so {new} is withdrawn for a moment to see whether that helps; {how}")
+}
+
+fn state_of(finding: &Finding) -> WatchState {
+    match finding.kind {
+        FindingKind::FailuresEnded | FindingKind::Elsewhere | FindingKind::TooFewRequests => {
+            WatchState::NotAtFault
+        }
+        _ => WatchState::Alerted,
+    }
+}
+
+fn hint_of(finding: &Finding, logs: &str) -> Option<String> {
+    match &finding.kind {
+        _ if finding.is_over => None,
+        FindingKind::Untested(Obstacle::Task(run)) => {
+            Some(format!("read {logs} and `swell task logs {run}`"))
+        }
+        FindingKind::Untested(obstacle) if !obstacle.is_cause() => Some(format!("read {logs}")),
+        _ => None,
     }
 }
 
@@ -158,40 +184,8 @@ pub fn undo_hint(deployment: &DeploymentId, flag: &FlagName) -> String {
     format!("to undo the change, run `{}`", remedy::command(&undo))
 }
 
-/// The two ways to end a recheck that stays at half.
-pub fn held_hint(deployment: &DeploymentId, rollout: RolloutId) -> String {
-    let rollback = rollback_command(deployment);
-    let promote = remedy::command(&Remedy::Promote { rollout, force: false });
-    format!(
-        "go back with `{rollback}`, or give the new release all users with `{promote}`, after \
-         adding capacity if traffic has grown"
-    )
-}
-
-fn rollback_command(deployment: &DeploymentId) -> String {
+fn rollback(deployment: &DeploymentId) -> String {
     remedy::command(&Remedy::RollBack { deployment: deployment.clone(), to: None })
-}
-
-/// Words the stable name of a cause or an obstacle.
-pub fn cause_of(name: &str) -> &str {
-    match name {
-        "load" => {
-            "the new release did badly under the full load, and both are fine with half of it"
-        }
-        "unproven" => "the new release looks worse, but that is not proven",
-        "old-is-no-better" => "the old release did no better, so look for an outage or a surge",
-        "failures-ended" => "it did as well as the old release in the comparison",
-        "too-few-requests" => "too few requests came to compare the releases",
-        "irreversible" => "the release is irreversible",
-        "shadow" => "the judge is in shadow mode",
-        "task" => "a task or a command has run, which may have changed the schema",
-        "revoked-secret" => "the old release uses a revoked secret",
-        "not-warm" => "too few instances of the old release are ready",
-        "not-deployable" => "the old release can no longer be deployed",
-        "flag" => "a flag changed just before",
-        "rechecks-used" => "the releases have been compared twice already",
-        other => other,
-    }
 }
 
 /// Why the bakes differ from the default, as a clause that follows "because".
@@ -215,14 +209,16 @@ pub fn event_sentence(event: &Event) -> Option<String> {
         environment: data(DataKey::Environment).parse().ok()?,
     };
 
+    if let Some(sentence) = finding::of_event(event) {
+        return Some(sentence);
+    }
     Some(match (event.kind, &event.subject) {
-        (EventKind::RolloutRecheckStarted, _) => {
-            format!("it does worse than the old release did before, and failed {failed}")
+        (EventKind::RolloutWithdrawn, _) if cause == "latency" => "answers became slow".to_owned(),
+        (EventKind::RolloutWithdrawn, _) if cause == "callee-failures" => {
+            format!("the services that it calls failed {failed}")
         }
-        (EventKind::RolloutRecheckHeld, Subject::Rollout(id)) => {
-            format!("{cause}; {}", held_hint(&deployment, *id))
-        }
-        (EventKind::RolloutRecheckEnded | EventKind::RolloutRecheckSkipped, _) => cause.to_owned(),
+        (EventKind::RolloutWithdrawn, _) => format!("failures rose to {failed}"),
+        (EventKind::RolloutWithdrawalEnded | EventKind::RolloutWatchAlerted, _) => cause.to_owned(),
         (EventKind::RolloutPaused, _) if cause == "rolled-back-elsewhere" => {
             "the release was rolled back in another environment".to_owned()
         }

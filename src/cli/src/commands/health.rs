@@ -3,10 +3,7 @@
 
 use super::or_dash;
 use crate::{context::Context, follow::failed_targets, human, output::table, traffic};
-use swell_api::{
-    fleet::{DeploymentView, health::HealthView, targets::TargetSet},
-    traffic::watch::WatchState,
-};
+use swell_api::fleet::{DeploymentView, health::HealthView, targets::TargetSet};
 use swell_records::rollout::RolloutState;
 
 /// The columns RELEASE, HEALTH and RESTARTS. Unless all targets run the stable release, each
@@ -118,18 +115,7 @@ fn failed_first_deploy_lines(deployment: &DeploymentView) -> Option<String> {
 
 /// The line with the deployment's remedies. Empty if it needs none.
 fn hint_line(deployment: &DeploymentView) -> String {
-    if watch_offers_the_remedies(deployment) {
-        return String::new();
-    }
     deployment.health.hint.iter().map(|hint| format!("  hint: {hint}\n")).collect()
-}
-
-/// A watch that waits for a decision explains the choice in a paragraph of its own.
-fn watch_offers_the_remedies(DeploymentView { watch, health, .. }: &DeploymentView) -> bool {
-    let held = watch.as_ref().filter(|watch| watch.state.known() == Some(WatchState::Held));
-    let Some(hint) = held.and_then(|watch| watch.hint.as_ref()) else { return false };
-    let mut commands = health.remedies.iter().map(|remedy| remedy.command.as_ref());
-    commands.all(|command| command.is_some_and(|command| hint.contains(command)))
 }
 
 /// A paragraph about an open rollout that cannot go on. A broken deployment has its own.

@@ -299,7 +299,7 @@ impl Overview {
 
         let Some(kind) = item.kind.known() else { return false };
         match kind {
-            ConditionKind::FirstDeployFailed | ConditionKind::TrafficHeld => true,
+            ConditionKind::FirstDeployFailed => true,
             // The row of an open rollout shows why it waits. For an ended rollout, the table does
             // not show the cause.
             ConditionKind::NeedsDecision => {

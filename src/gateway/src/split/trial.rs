@@ -207,7 +207,7 @@ impl LiveTrial {
     pub fn is_hung(&self, shape: &Route, wait_us: u64) -> bool {
         let bake = self.bake.as_ref();
         let is_cold = bake.is_some_and(|bake| bake.began.elapsed() < bake.warm_up.as_duration());
-        // With all users on the new release, hangs only start a recheck, which must not wait.
+        // With all users on the new release, hangs only start a withdrawal, which must not wait.
         let has_slack = is_cold && self.shares.weight < Weight::ALL;
         self.old.is_hung(shape, if has_slack { wait_us / WARM_UP_SLACK } else { wait_us })
     }

@@ -176,6 +176,19 @@ impl ReleaseMeter {
         self.0.lock().recent.totals(unix_second(), window.0 / 1000)
     }
 
+    /// What the servers are told of the last minute. None without requests.
+    fn report(&self, service: &ServiceKey, release: Option<&ReleaseId>) -> Option<RecentTraffic> {
+        let totals = self.recent(RECENT_WINDOW);
+        let counted = self.0.lock();
+        (totals != Totals::default()).then(|| RecentTraffic {
+            service: service.clone(),
+            release: release.cloned(),
+            totals,
+            timeline: counted.recent.timeline(unix_second()),
+            has_many_sources: counted.profile.has_many_sources(),
+        })
+    }
+
     fn is_quiet_since(&self, second: u64) -> bool {
         self.0.lock().latest < second
     }
@@ -249,21 +262,11 @@ impl Meters {
     /// The users' requests within [`RECENT_WINDOW`].
     pub fn recent(&self) -> Vec<RecentTraffic> {
         let mut recent = Vec::new();
-        let mut add = |service: &ServiceKey, release: Option<&ReleaseId>, totals: Totals| {
-            if totals != Totals::default() {
-                recent.push(RecentTraffic {
-                    service: service.clone(),
-                    release: release.cloned(),
-                    totals,
-                });
-            }
-        };
-
         for ((service, release), meter) in self.releases.lock().iter() {
-            add(service, Some(release), meter.recent(RECENT_WINDOW));
+            recent.extend(meter.report(service, Some(release)));
         }
         for (service, meter) in self.unserved.lock().iter() {
-            add(service, None, meter.recent(RECENT_WINDOW));
+            recent.extend(meter.report(service, None));
         }
         recent
     }

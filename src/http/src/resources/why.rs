@@ -133,7 +133,14 @@ fn of_rollout(
 
     let summary = match watch {
         Some(watch) if shown.ended => format!("{id} has ended; {}", watch.summary),
-        Some(watch) => format!("{id} is {}: {}", shown.state, watch.summary),
+        Some(watch) => {
+            let state = sentence(id, &format!("is {}", shown.state), because);
+            if state.contains(&watch.summary) {
+                state
+            } else {
+                format!("{state}; {}", watch.summary)
+            }
+        }
         None => sentence(id, &format!("is {}", shown.state), because),
     };
     Ok(WhyView {

@@ -193,8 +193,13 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
         environment: name("production"),
         service: name("web"),
     };
-    let recent =
-        RecentTraffic { service, release: "shop@2".parse().ok(), totals: totals(471, 245) };
+    let recent = RecentTraffic {
+        timeline: Default::default(),
+        has_many_sources: false,
+        service,
+        release: "shop@2".parse().ok(),
+        totals: totals(471, 245),
+    };
     server.sessions.recent.lock().unwrap().add(&recent);
 
     // The previous release gets no traffic any more, so its errors must not count.

@@ -1,7 +1,7 @@
 //! The record that a deployment fails its users.
 
 use serde::{Deserialize, Serialize};
-use swell_analysis::Figures;
+use swell_analysis::{Figures, Slot};
 use swell_values::units::Timestamp;
 
 /// The request counts of a recent minute in which a deployment failed its users. They are replaced
@@ -51,6 +51,9 @@ pub struct LastMinute {
     pub requests: u64,
     /// Those that did not go to a release which has lost its traffic since.
     pub serving: FailureRate,
+    /// The requests of the services that the deployment calls.
+    #[serde(default)]
+    pub callees: FailureRate,
 }
 
 /// A number of requests, and how many of them failed.
@@ -72,6 +75,13 @@ impl FailureRate {
             requests: sum.requests.saturating_add(figures.requests),
             errors: sum.errors.saturating_add(figures.errors),
         })
+    }
+}
+
+impl From<Slot> for FailureRate {
+    fn from(slot: Slot) -> Self {
+        // A request that breaks off can be counted in one slot, and its failure in the next.
+        Self { requests: slot.requests.max(slot.errors), errors: slot.errors }
     }
 }
 

@@ -124,9 +124,8 @@ impl Topic {
             EventKind::RolloutWarned => &[Self::Warning],
             EventKind::RolloutDeployed => &[Self::Deploy],
             EventKind::RolloutWatchFailed => &[Self::Rollback],
-            EventKind::RolloutRecheckHeld => &[Self::Approval],
-            EventKind::RolloutRecheckEnded
-            | EventKind::RolloutRecheckSkipped
+            EventKind::RolloutWithdrawalEnded
+            | EventKind::RolloutWatchAlerted
             | EventKind::FlagSuspected => &[Self::FailingRequests],
             _ => &[],
         }

@@ -49,7 +49,7 @@ pub enum Check {
     /// The new release's traffic weight is at most the share of targets that are healthy on it.
     HealthyShare,
     /// The watch moves users back at most twice for one rollout.
-    RechecksBounded,
+    WithdrawalsBounded,
     /// The watch takes no users from an irreversible release.
     WatchSparesIrreversible,
     /// A warm instance is in the routes only while the split names its release.

@@ -4,7 +4,7 @@ use swell_api::{
     access::certificate::order_hint,
     fleet::{detachment::DetachmentView, services::shortfall_why},
     reason, remedy,
-    traffic::{judgment, watch},
+    traffic::judgment,
 };
 use swell_records::{
     cluster::actor_failure::ActorFailure,
@@ -178,11 +178,6 @@ fn wording(finding: &Finding, now: Timestamp) -> Wording {
         Cause::Warning { deployment } => {
             Wording::new(format!("{} has a warning", named(deployment)), steps(finding))
         }
-        Cause::TrafficHeld { deployment, cause } => Wording::new(
-            format!("Half of the users of {} stay on the old release", named(deployment)),
-            steps(finding),
-        )
-        .detail(watch::cause_of(cause.name())),
         Cause::FirstDeployFailed {
             deployment: DeploymentId { pipeline, environment },
             rollout,

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::gates::GateTasks;
 use crate::{fleet::sessions::series::BakeSeries, reconcile::leader_context::LeaderContext};
+use swell_analysis::TIMELINE_SECONDS;
 use swell_artifacts::store::stream_of;
 use swell_records::{
     failing_requests::LastMinute,
@@ -14,6 +15,7 @@ use swell_records::{
     },
     tables::{ReadTables as _, Scan, TablesError},
 };
+use swell_rules::network::service_names::callees;
 use swell_rules::rollout::{
     Stage,
     checks::{GatewaySilence, Readings, TrafficReading, assess, next_check, verdicts_of},
@@ -47,9 +49,12 @@ pub(super) async fn recent_requests(
         return Ok(None);
     }
 
-    let recent = context.sessions.recent_traffic(Some(rollout.pipeline.clone())).await;
+    let called = callees(&context.node.view(), &rollout.release, &rollout.environment)?;
+    let only = called.is_empty().then(|| rollout.pipeline.clone());
+    let recent = context.sessions.recent_traffic(only).await;
     let deployment = Deployment::load(&context.node.view(), &rollout.deployment_id())?;
-    Ok(Some(recent.last_minute(&deployment)))
+    let callees = recent.timeline_of(&called).last(TIMELINE_SECONDS).into();
+    Ok(Some(LastMinute { callees, ..recent.last_minute(&deployment) }))
 }
 
 /// The readings of one stage of a rollout. Dropping it ends the requests of its gates.

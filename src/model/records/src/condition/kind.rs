@@ -19,9 +19,8 @@ pub enum ConditionKind {
     /// None of the gateways of a deployment is connected.
     NoGateway,
     /// Too many of the users' requests to a deployment fail.
+    #[serde(alias = "traffic-held")]
     RequestsFailing,
-    /// Half of the users stay on the old release after a rollout, until a person decides.
-    TrafficHeld,
     /// All instances of a service are on unreachable targets.
     ServiceUnknown,
     /// A service has fewer instances than it should.

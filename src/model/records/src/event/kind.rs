@@ -9,7 +9,7 @@ use swell_values::ids::IdError;
 use crate::{build::BuildState, rollout::RolloutState, task::TaskState};
 
 macro_rules! names {
-    ($(#[$doc:meta])* $name:ident, $expected:literal; $($(#[$variant_doc:meta])* $variant:ident => $text:literal,)*) => {
+    ($(#[$doc:meta])* $name:ident, $expected:literal; $($(#[$variant_doc:meta])* $variant:ident => $text:literal $(| $former:literal)*,)*) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum $name {
@@ -33,7 +33,7 @@ macro_rules! names {
 
             fn from_str(text: &str) -> Result<Self, IdError> {
                 match text {
-                    $($text => Ok(Self::$variant),)*
+                    $($text $(| $former)* => Ok(Self::$variant),)*
                     _ => Err(IdError { text: text.to_owned(), expected: $expected }),
                 }
             }
@@ -446,15 +446,15 @@ names! {
     RolloutBakeChanged => "rollout.bake-changed",
     /// A bake or the wait for a wave began again, because it was disturbed from outside.
     RolloutStepRepeated => "rollout.step-repeated",
-    /// A release began to do worse with all traffic, so some users went back to the old release.
-    RolloutRecheckStarted => "rollout.recheck-started",
-    /// Half of the users stay on the old release until a person decides.
-    RolloutRecheckHeld => "rollout.recheck-held",
-    /// A recheck found nothing against the new release, which has all users again.
-    RolloutRecheckEnded => "rollout.recheck-ended",
-    /// Failures rose after the switch, but users may not go back to the old release automatically.
-    RolloutRecheckSkipped => "rollout.recheck-skipped",
-    /// A person ended a recheck, and gave all users to the new release.
+    /// Failures rose, so users were taken off the new release to see whether they end.
+    RolloutWithdrawn => "rollout.withdrawn" | "rollout.recheck-started",
+    /// A withdrawal has ended, and the new release gets its users again.
+    RolloutWithdrawalEnded => "rollout.withdrawal-ended" | "rollout.recheck-ended",
+    /// Failures rose during or after a rollout, and going back is not safe or would not help.
+    RolloutWatchAlerted => "rollout.watch-alerted" | "rollout.recheck-skipped" | "rollout.recheck-held",
+    /// A release has served enough users, or its three days of probation are over.
+    RolloutProbationEnded => "rollout.probation-ended",
+    /// A person ended a withdrawal, and gave the new release its users again.
     RolloutReleaseKept => "rollout.release-kept",
     /// A release proved bad after its rollout had ended, and is rolled back.
     RolloutWatchFailed => "rollout.watch-failed",

@@ -151,6 +151,12 @@ pub struct Clearance {
     /// How often the current step has been repeated because it was disturbed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repeats: Option<u32>,
+    /// The promotion of the current bake, while its targets return to the release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promoted: Option<Statement>,
+    /// Grows whenever the time of the current step starts over.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub interruptions: u32,
     /// The time of the hold that ends when the release is deployed. A later hold stays.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifts_hold_of: Option<Timestamp>,
@@ -160,6 +166,10 @@ pub struct Clearance {
     /// Whether a person accepts that the deploy discards database files outside the data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_data_loss: bool,
+}
+
+const fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl Clearance {

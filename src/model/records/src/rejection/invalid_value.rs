@@ -51,9 +51,10 @@ pub enum InvalidValue {
     },
     #[error("deploy of {0}: the targets of its services are all cordoned, drained or removed")]
     TargetsWithdrawn(ReleaseId),
-    /// A restart during the recheck of `rollout`, in which the release `old` serves again.
+    /// A restart during the withdrawal after `rollout`, in which the release `old` serves again.
     #[error("a restart would stop {old}, which has users")]
-    RestartInRecheck { environment: EnvironmentName, old: ReleaseId, rollout: RolloutId },
+    #[serde(alias = "restart_in_recheck")]
+    RestartInWithdrawal { environment: EnvironmentName, old: ReleaseId, rollout: RolloutId },
     #[error("it is not known which release of {0} defines the accessory")]
     DefiningReleaseNeeded(PipelineName),
     #[error("a forced deploy needs a reason")]

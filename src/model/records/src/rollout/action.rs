@@ -115,10 +115,16 @@ pub enum RolloutAction {
     /// Begins the round of analysis that follows the round `after`, at the traffic share of the
     /// current step. Rejected if `after` is not the latest round.
     BeginRound { rollout: RolloutId, after: u32 },
-    /// Takes a step of the watch, also after the rollout has ended: `rollout.recheck-started`,
-    /// `rollout.recheck-held`, `rollout.recheck-ended`, `rollout.recheck-skipped`,
-    /// `rollout.watch-failed`. Rejected if `round` is not the latest round of analysis.
-    Watch { rollout: RolloutId, round: u32, step: WatchStep },
+    /// Takes a step of the watch, also after the rollout has ended: `rollout.withdrawn`,
+    /// `rollout.withdrawal-ended`, `rollout.watch-alerted`, `rollout.watch-failed`,
+    /// `rollout.probation-ended`. Rejected unless the watch has taken `after` steps.
+    Watch {
+        rollout: RolloutId,
+        #[serde(default)]
+        after: u32,
+        #[serde(default, rename = "next")]
+        step: WatchStep,
+    },
     /// Changes the length of a bake that was fitted to other traffic: `rollout.bake-changed`.
     RefitBake { rollout: RolloutId, has_traffic: bool },
     /// Passes the analysis because the release ends an outage, and ends the bake after `elapsed`:
@@ -162,7 +168,7 @@ pub enum RolloutAction {
     /// healthy, unless the user forces it and gives a reason. If an irreversible release failed in
     /// the middle of a wave, the rollout continues with that wave: `rollout.resumed`.
     ///
-    /// Also ends a recheck, even after the rollout has ended: `rollout.release-kept`.
+    /// Also ends a withdrawal, even after the rollout has ended: `rollout.release-kept`.
     Promote { rollout: RolloutId, force: bool, why: Option<String> },
     /// Skips the current bake and all later ones: `rollout.bakes-skipped`. Proposed by users, with
     /// a reason. With `force`, it also passes the current gate as a forced promotion does.

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     fleet::chunk::{TargetChunk, chunk_numbers, chunks_of},
+    gate::Gate,
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 
@@ -151,6 +152,14 @@ impl Rollout {
     /// The current step of the current wave. None before the rollout is planned.
     pub fn present_step(&self) -> Option<&Step> {
         self.plan.waves.get(self.wave as usize)?.steps.get(self.step as usize)
+    }
+
+    /// Whether the current bake was broken off. It begins again when the changed targets are
+    /// healthy on the release.
+    pub fn is_interrupted(&self) -> bool {
+        self.state.is_forward()
+            && self.gate == Gate::Convergence
+            && self.present_step().is_some_and(|step| step.gate != Gate::Convergence)
     }
 
     /// Whether the current step is the last of its wave.

@@ -14,7 +14,7 @@ use super::{
     Healing, PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead,
     RolloutState, Split, SplitPhase,
     split::Beside,
-    watch::{Recheck, Watch, WatchOutcome},
+    watch::{Recall, Watch, WatchPhase, Withdrawal},
 };
 use crate::{
     data::TransferHold,
@@ -137,9 +137,12 @@ pub struct Deployment {
     /// instance gets traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<Split>,
-    /// The watch over the release of the last rollout that split traffic.
+    /// The watch over the release of the last deploy, or over the last rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watch: Option<Box<Watch>>,
+    /// Set while the old release runs in the place of the new one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recall: Option<Recall>,
     /// Set for a while after a flag has changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flag_watch: Option<Box<FlagWatch>>,
@@ -262,8 +265,10 @@ impl Deployment {
             return false;
         }
         let is_retained = self.retained.iter().any(|(kept, _)| kept.as_ref() == Some(release));
-        let may_run =
-            is_retained || self.recheck().is_some() || self.rollout.is_some() || self.is_detached();
+        let may_run = is_retained
+            || self.withdrawal().is_some()
+            || self.rollout.is_some()
+            || self.is_detached();
         self.stable.as_ref() == Some(release) || may_run && !self.is_quarantined(release)
     }
 
@@ -381,6 +386,7 @@ impl Deployment {
             placement: Placement::default(),
             split: None,
             watch: None,
+            recall: None,
             flag_watch: None,
             failing: None,
             rebooted_at: None,
@@ -442,22 +448,37 @@ impl Deployment {
         self.split.as_ref()?.warm_until()
     }
 
-    /// The watch, from the switch until either release is gone or a person has decided.
+    /// The watch, while it may still take a step: during its rollout, while the old release is warm,
+    /// during the probation, after a rollback, and until the failures that it has found are over.
     pub fn open_watch(&self) -> Option<&Watch> {
         let watch = self.watch.as_deref()?;
-        let split = self.split.as_ref()?;
-        let is_open = split.rollout == watch.rollout
-            && split.phase != SplitPhase::Withdrawn
-            && self.rollback.is_none()
-            && watch.switched_at.is_some()
-            && watch.outcome != Some(WatchOutcome::Kept);
+        let is_open = match watch.phase {
+            WatchPhase::WentBack { .. } => true,
+            _ if self.rollback.is_some() => false,
+            _ if watch.lasting_finding().is_some() => true,
+            WatchPhase::Over => false,
+            _ if self.rollout.is_some() => self.rollout == Some(watch.rollout),
+            _ => {
+                let is_warm = self.split.as_ref().is_some_and(|it| it.rollout == watch.rollout);
+                self.stable.as_ref() == Some(&watch.new)
+                    && (is_warm || watch.probation_until.is_some())
+            }
+        };
         is_open.then_some(watch)
     }
 
-    /// The recheck that has users on the old release now.
-    pub fn recheck(&self) -> Option<&Recheck> {
-        let round = self.split.as_ref()?.trial()?.round.as_ref()?;
-        self.open_watch()?.last_recheck.as_ref().filter(|recheck| recheck.round == round.first)
+    /// The withdrawal that keeps users off the new release now.
+    pub fn withdrawal(&self) -> Option<Withdrawal> {
+        match self.watch.as_deref()?.phase {
+            WatchPhase::Withdrawn(withdrawal) => Some(withdrawal),
+            _ => None,
+        }
+    }
+
+    /// The release that runs on targets which are to have `release`.
+    pub fn in_place_of<'d>(&'d self, release: &'d ReleaseId) -> &'d ReleaseId {
+        let recall = self.recall.as_ref().filter(|recall| recall.new == *release);
+        recall.map_or(release, |recall| &recall.old)
     }
 
     /// Whether the deployment assigns a release to any targets, or lets them keep one.

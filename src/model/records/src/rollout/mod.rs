@@ -4,6 +4,7 @@ mod action;
 mod aggregate;
 pub mod deployed;
 mod deployment;
+pub mod finding;
 pub mod migration;
 pub mod plan;
 pub mod processes;

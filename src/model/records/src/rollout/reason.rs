@@ -15,7 +15,7 @@ use swell_values::{
     units::{BasisPoints, Millis, Timestamp},
 };
 
-use super::processes::ProcessEvidence;
+use super::{finding::Finding, processes::ProcessEvidence};
 use crate::{
     data::VolumeKey,
     fleet::{Freeze, Target},
@@ -62,7 +62,8 @@ pub enum BlockReason {
     /// A batch of targets is restarting.
     Restart,
     /// The watch after this rollout has users on the old release, which a deploy would stop.
-    Recheck { rollout: RolloutId, is_held: bool },
+    #[serde(alias = "recheck")]
+    Withdrawal { rollout: RolloutId },
     /// The environment is frozen.
     Frozen(Freeze),
     /// The environment is in this freeze window.
@@ -105,6 +106,8 @@ pub enum StartReason {
     Watch { rollout: RolloutId, evidence: Box<Evidence> },
     /// The pipeline file deploys this tag automatically.
     Tag(String),
+    /// The watch took back the release of this rollout, and the old release did no better.
+    Cleared(RolloutId),
 }
 
 impl StartReason {
@@ -117,6 +120,7 @@ impl StartReason {
             | StartReason::Upload(_)
             | StartReason::Follows(_)
             | StartReason::NeededBy(_)
+            | StartReason::Cleared(_)
             | StartReason::Watch { .. } => None,
         }
     }
@@ -138,6 +142,9 @@ pub enum PauseReason {
     Inconclusive(Evidence),
     /// The watch has rolled the release back in this other environment.
     RolledBackIn(EnvironmentName),
+    /// Something is wrong, and going back to the old release would not mend it. Users stay where
+    /// they are. Resuming repeats the step.
+    NoWayBack(Evidence),
 }
 
 /// Why targets are reverted from a release.
@@ -232,6 +239,8 @@ pub enum Evidence {
     Traffic(Box<TrafficEvidence>),
     /// A gateway took all traffic away from the new release after consecutive failed requests.
     Fuse(BlownFuse),
+    /// What the watch found by comparing with the time before the rollout.
+    Watch(Box<Finding>),
     /// What the comparison of both releases' processes found.
     Process(ProcessEvidence),
     /// Some gateways that serve the release send no measurements. `names` lists at most
@@ -359,6 +368,8 @@ pub enum WaitReason {
     RegionUnhealthy { region: String, targets: TargetSample },
     /// Waits for stalled targets to answer again, in a step that is being repeated.
     Stall { targets: TargetSample },
+    /// Waits for the watch, which has taken the users off the release.
+    Withdrawal,
     /// Waits for the bake to end.
     Bake { elapsed: Millis, duration: Millis },
     /// Waits for the verdicts of these checks. The step's minimum duration has passed.
@@ -404,7 +415,9 @@ impl WaitReason {
             WaitReason::Blocked(BlockReason::Accessory { .. }) => "accessory",
             WaitReason::Blocked(BlockReason::Transfer(_)) => "data-transfer",
             WaitReason::Blocked(BlockReason::Snapshot { .. }) => "snapshot",
-            WaitReason::Blocked(BlockReason::Recheck { .. }) => "recheck",
+            WaitReason::Blocked(BlockReason::Withdrawal { .. }) | WaitReason::Withdrawal => {
+                "withdrawal"
+            }
             WaitReason::Blocked(BlockReason::Frozen(_)) => "frozen",
             WaitReason::Blocked(BlockReason::Planning) => "planning",
             WaitReason::Blocked(BlockReason::Window { .. }) => "freeze-window",
@@ -436,7 +449,6 @@ impl WaitReason {
         match self {
             WaitReason::Paused { .. }
             | WaitReason::Blocked(BlockReason::Approval { .. })
-            | WaitReason::Blocked(BlockReason::Recheck { is_held: true, .. })
             | WaitReason::TaskUnknown { .. }
             | WaitReason::RegionUnhealthy { .. }
             | WaitReason::HealthyTargetsLost { .. }
@@ -449,6 +461,7 @@ impl WaitReason {
             | WaitReason::Rollback(_)
             | WaitReason::Convergence { .. }
             | WaitReason::Stall { .. }
+            | WaitReason::Withdrawal
             | WaitReason::Bake { .. }
             | WaitReason::Checks { .. }
             | WaitReason::Availability { .. }

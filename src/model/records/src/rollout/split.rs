@@ -51,9 +51,10 @@ pub enum SplitPhase {
     Trial(Trial),
     /// The new release has all traffic. The old one stays warm until this time.
     Complete { until: Timestamp },
-    /// The rollout has ended, and the watch has moved some users back. The old release stays for as
-    /// long as this phase lasts, and then at least `until` this time.
-    Recheck { trial: Trial, until: Timestamp },
+    /// The rollout has ended, and a withdrawal has taken the users off its release. The old release
+    /// stays for as long as this phase lasts, and then at least `until` this time.
+    #[serde(rename = "recheck")]
+    Suspended { trial: Trial, until: Timestamp },
     /// The old release has all traffic again. This phase lasts until the next deploy, so that no
     /// traffic reaches instances of the new release that still run on lost targets.
     Withdrawn,
@@ -107,10 +108,10 @@ pub struct GatewayShares<'s> {
 }
 
 impl Split {
-    /// The running trial, of the rollout or of a recheck after it.
+    /// The running trial, of the rollout or of a withdrawal after it.
     pub fn trial(&self) -> Option<&Trial> {
         match &self.phase {
-            SplitPhase::Trial(trial) | SplitPhase::Recheck { trial, .. } => Some(trial),
+            SplitPhase::Trial(trial) | SplitPhase::Suspended { trial, .. } => Some(trial),
             SplitPhase::Complete { .. } | SplitPhase::Withdrawn => None,
         }
     }
@@ -147,7 +148,7 @@ impl Split {
     /// The release that runs without traffic after the rollout has ended or turned back.
     pub fn idle_release(&self) -> Option<&ReleaseId> {
         match self.phase {
-            SplitPhase::Trial(_) | SplitPhase::Recheck { .. } => None,
+            SplitPhase::Trial(_) | SplitPhase::Suspended { .. } => None,
             SplitPhase::Complete { .. } => Some(&self.old),
             SplitPhase::Withdrawn => Some(&self.new),
         }

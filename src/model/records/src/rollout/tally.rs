@@ -14,7 +14,8 @@ use super::Rollout;
 pub struct WaveTally {
     /// The current targets of the environment.
     pub members: RoaringBitmap,
-    /// The wave's targets, including those that earlier waves could not change.
+    /// The wave's targets, including those that earlier waves could not change. After an
+    /// interruption, all changed targets must become healthy again, so they are included.
     pub targets: RoaringBitmap,
     /// The `targets` that were assigned the release.
     pub changed: RoaringBitmap,
@@ -38,7 +39,10 @@ impl WaveTally {
     /// Counts the current wave of `rollout`.
     pub fn new(rollout: &Rollout, members: &RoaringBitmap) -> Self {
         let sets = &rollout.sets;
-        let targets = rollout.wave_targets(members);
+        let mut targets = rollout.wave_targets(members);
+        if rollout.is_interrupted() {
+            targets |= &sets.changed & members;
+        }
         let changed = &targets & &sets.changed;
         let failed = &(&sets.failed & &sets.changed) & members;
         Self {

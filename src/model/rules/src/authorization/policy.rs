@@ -254,7 +254,7 @@ pub fn promotion_left<T: ReadTables>(
     let healed = there.healing.as_ref().map(|healing| healing.at);
     let since = healed.filter(|at| !clock.is_mistaken(*at)).map_or(since, |at| at.max(since));
     let is_healthy = there.failing.is_none()
-        && there.recheck().is_none()
+        && there.withdrawal().is_none()
         && DeploymentHealth::of(tables, &there, &connected(tables)?)?.state()
             == HealthState::Healthy;
     Ok(is_healthy.then(|| Millis(healthy_for.0.saturating_sub(now.since(since).0))))

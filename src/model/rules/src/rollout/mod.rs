@@ -12,7 +12,8 @@
 //! - `migration`: what a rollout's migration did, and the snapshots before it
 //! - `repeat`: how often a disturbed step begins again
 //! - `blame`: whether the release or its machines are at fault
-//! - `watch`, `warm`: the time after the switch, and whether the old release could take over
+//! - `watch`: comparing with the time before the rollout, and testing a release by withdrawal
+//! - `warm`, `recall`: whether the old release could take over, or be started again
 //! - `way_back`, `quarantine`: the last release that worked, and when a quarantine gives way
 //! - `budget`: the unavailable targets that restarts and stragglers share
 //! - `restart_steps`, `healing`: restarts in batches, and restarts of hung instances
@@ -32,6 +33,7 @@ pub mod plan;
 pub mod planning;
 pub mod processes;
 mod quarantine;
+mod recall;
 mod regions;
 mod repeat;
 pub(crate) mod restart_steps;

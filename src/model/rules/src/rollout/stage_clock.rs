@@ -17,6 +17,7 @@ pub struct Stage {
     step: u32,
     targets_assigned: u64,
     repeats: Option<u32>,
+    interruptions: u32,
     paused_at: Option<Timestamp>,
 }
 
@@ -29,6 +30,7 @@ impl Stage {
             step: rollout.step,
             targets_assigned: rollout.targets_assigned(),
             repeats: rollout.clearance.repeats,
+            interruptions: rollout.clearance.interruptions,
             paused_at: rollout.paused.as_ref().map(|pause| pause.at),
         }
     }

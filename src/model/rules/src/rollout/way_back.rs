@@ -1,15 +1,19 @@
-//! Names the last release that worked (invariant 21).
+//! Names the last release that worked (invariant 21), and checks the way back to it.
 
+use swell_analysis::{Finding, Symptom};
 use swell_records::{
     fleet::Environment,
     rejection::RuleError,
     release::{Release, release_key},
-    rollout::{Deployment, Purpose, RolloutState, default_goal},
+    rollout::{
+        Deployment, Evidence, Purpose, RolloutHead, RolloutState, default_goal,
+        finding::{FindingKind, Rates},
+    },
     tables::{ReadTables, TablesError, key},
 };
 use swell_values::ids::ReleaseId;
 
-use super::planning::check_requested_release;
+use super::{planning::check_requested_release, watch::compare::is_old_worse};
 
 /// The release to which one command takes a failing deployment back. That command is a rollback, or
 /// a deploy if the release is still the stable one because a rollback failed to leave it.
@@ -35,6 +39,39 @@ pub fn way_back<T: ReadTables>(
         }
     }
     Ok(None)
+}
+
+/// Whether a verdict with `evidence` would send the users of `rollout` to a release that does worse
+/// than the one that they would leave (invariant 25).
+///
+/// A release whose instances fail, or which answers wrongly, serves nobody however the old one
+/// does. So only failed requests are weighed against each other.
+pub(crate) fn is_worse_than_staying<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+    evidence: &Evidence,
+) -> Result<bool, TablesError> {
+    if rollout.purpose == Purpose::Rollback || rollout.settings.irreversible {
+        return Ok(false);
+    }
+    Ok(match evidence {
+        Evidence::Traffic(traffic) => {
+            let assessment = traffic.assessment;
+            let rates = Rates { old: assessment.old.into(), new: assessment.new.into() };
+            let is_about_failures = matches!(
+                assessment.finding,
+                Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors)
+            );
+            is_about_failures && is_old_worse(rates)
+        }
+        Evidence::Process(_) | Evidence::Http { .. } | Evidence::Query { .. } => {
+            let deployment = Deployment::load(tables, &rollout.deployment_id())?;
+            deployment.open_watch().is_some_and(|watch| {
+                watch.old_is_worse.is_some() || watch.finds(&FindingKind::MigrationBrokeOld)
+            })
+        }
+        _ => false,
+    })
 }
 
 /// Whether `release` is an earlier one that has neither been quarantined nor failed to come back.

@@ -28,12 +28,17 @@ pub fn assigned_release(
         .iter()
         .find(|(_, targets)| targets.contains(target))
         .map(|(release, _)| release);
-    let Some(rollout) = rollout else { return retained.unwrap_or(&deployment.stable).clone() };
+    let running = |release: &Option<ReleaseId>| {
+        release.as_ref().map(|release| deployment.in_place_of(release).clone())
+    };
+    let Some(rollout) = rollout else {
+        return retained.map_or_else(|| running(&deployment.stable), Clone::clone);
+    };
     if rollout.sets.reverted.contains(target) {
         return deployment.stable.clone();
     }
     if rollout.sets.changed.contains(target) {
-        return Some(rollout.release.clone());
+        return Some(deployment.in_place_of(&rollout.release).clone());
     }
 
     let before = || {
@@ -43,7 +48,7 @@ pub fn assigned_release(
             .find(|(_, targets)| targets.contains(target))
             .map(|(release, _)| release)
     };
-    retained.or_else(before).unwrap_or(&deployment.stable).clone()
+    retained.map_or_else(|| running(before().unwrap_or(&deployment.stable)), Clone::clone)
 }
 
 /// The releases that `target` may have to run: its assigned release, and the releases that it will
@@ -89,7 +94,9 @@ pub fn assigned_by(
         return Some(AssignedBy::Revert(rollout.id));
     }
     if rollout.sets.changed.contains(target) {
-        return Some(AssignedBy::Change(rollout.id));
+        // While the release is recalled, reports say nothing about it.
+        let is_assigned = *deployment.in_place_of(&rollout.release) == rollout.release;
+        return is_assigned.then_some(AssignedBy::Change(rollout.id));
     }
     (rollout.purpose == Purpose::Rollback && rollout.sets.disturbed.contains(target))
         .then_some(AssignedBy::TakeOver(rollout.id))
@@ -115,15 +122,16 @@ pub fn assigned_sets(
 
     if let Some(rollout) = rollout {
         assign(deployment.stable.as_ref(), &rollout.sets.reverted);
-        assign(Some(&rollout.release), &rollout.sets.changed);
+        assign(Some(deployment.in_place_of(&rollout.release)), &rollout.sets.changed);
     }
 
-    for (release, targets) in
-        deployment.retained.iter().chain(rollout.iter().flat_map(|rollout| &rollout.before))
-    {
+    for (release, targets) in &deployment.retained {
         assign(release.as_ref(), targets);
     }
-    assign(deployment.stable.as_ref(), members);
+    for (release, targets) in rollout.iter().flat_map(|rollout| &rollout.before) {
+        assign(release.as_ref().map(|release| deployment.in_place_of(release)), targets);
+    }
+    assign(deployment.stable.as_ref().map(|stable| deployment.in_place_of(stable)), members);
     sets
 }
 

@@ -34,11 +34,11 @@ pub(crate) enum Activity {
     /// the release that runs, so deploys wait.
     Transfer,
     /// The start of a deploy that skips its bakes. A person has said that it is the fix, which
-    /// makes the outcome of a recheck irrelevant.
+    /// makes the outcome of a withdrawal irrelevant.
     UrgentDeploy,
     /// The watch has users on the old release. A target has room for two releases, so a deploy or
     /// a restart would give those users back to the release that has failed them.
-    Recheck,
+    Withdrawal,
     /// The start of a deploy that is ready. It replaces every instance anyway, so restarts and
     /// stragglers leave their remaining targets to it.
     Deploy,
@@ -63,8 +63,8 @@ pub(crate) enum Activity {
     /// Healing restarts only instances that answer nobody, so it needs no budget. A rollout may be
     /// waiting for just those instances.
     Healing,
-    /// The warm release stops when its time is over. It has no users then, because a recheck
-    /// suspends that time.
+    /// The warm release stops when its time is over. It has no users then, because a
+    /// withdrawal suspends that time.
     WarmStop,
 }
 
@@ -86,9 +86,9 @@ enum Impact {
 impl Activity {
     fn impact(self) -> Impact {
         match self {
-            Self::DataSwitch | Self::Transfer => Impact::TakesOver,
+            Self::DataSwitch | Self::Transfer | Self::Withdrawal => Impact::TakesOver,
             Self::Detachment | Self::Quarantine => Impact::Harmless,
-            Self::Recheck | Self::Move | Self::Healing | Self::WarmStop => Impact::Harmless,
+            Self::Move | Self::Healing | Self::WarmStop => Impact::Harmless,
             Self::RunningRestart | Self::Restart => Impact::Stops,
             Self::CatchUp => Impact::Spreads,
             Self::QueuedDeploy | Self::Rotation => Impact::Queues,
@@ -123,10 +123,13 @@ pub(crate) fn yields_to(
 ) -> Option<Hold> {
     let may_attach =
         matches!(activity, Activity::UrgentDeploy | Activity::Deploy | Activity::Transfer);
+    // The running rollout is the one whose release a withdrawal tests.
+    let is_own = |hold: &Hold| hold.by == Activity::Rollout && activity == Activity::Withdrawal;
     holds(deployment, next)
         .into_iter()
         .filter(|hold| hold.by < activity && activity.impact() >= hold.from)
         .filter(|hold| !(hold.by == Activity::Detachment && may_attach))
+        .filter(|hold| !is_own(hold))
         .min_by_key(|hold| hold.by)
 }
 
@@ -174,15 +177,14 @@ fn holds(deployment: &Deployment, next: Activity) -> Vec<Hold> {
         let refusal = Rejection::Restarting { environment: environment(), pipeline }.into();
         hold(Activity::RunningRestart, Impact::TakesOver, Some(BlockReason::Restart), refusal);
     }
-    if let Some((recheck, watch)) = deployment.recheck().zip(deployment.open_watch()) {
-        let is_held = recheck.stage.is_held();
-        let blocked = BlockReason::Recheck { rollout: watch.rollout, is_held };
-        let refusal = InvalidValue::RestartInRecheck {
+    if let Some((_, watch)) = deployment.withdrawal().zip(deployment.watch.as_ref()) {
+        let blocked = BlockReason::Withdrawal { rollout: watch.rollout };
+        let refusal = InvalidValue::RestartInWithdrawal {
             environment: deployment.environment.clone(),
             old: watch.old.clone(),
             rollout: watch.rollout,
         };
-        hold(Activity::Recheck, Impact::Stops, Some(blocked), refusal.into());
+        hold(Activity::Withdrawal, Impact::Stops, Some(blocked), refusal.into());
     }
     if let Some(id) = deployment.next {
         let from = if next == Activity::Deploy { Impact::Stops } else { Impact::Queues };
@@ -207,7 +209,7 @@ mod tests {
     const ASKING: [Activity; 10] = [
         Rollback,
         UrgentDeploy,
-        Recheck,
+        Withdrawal,
         Deploy,
         Rotation,
         Restart,
@@ -233,7 +235,7 @@ mod tests {
     fn only_a_deploy_goes_on_in_a_detached_deployment() {
         assert_eq!(
             waiting(Deploy, |it| it.detached = Some(Box::default())),
-            [Rollback, Recheck, Rotation, Restart, Move, CatchUp, Healing, WarmStop]
+            [Rollback, Withdrawal, Rotation, Restart, Move, CatchUp, Healing, WarmStop]
         );
     }
 
@@ -241,7 +243,10 @@ mod tests {
     fn rollouts_hold_whatever_stops_serving_instances_except_a_rollback() {
         let held = [UrgentDeploy, Deploy, Rotation, Restart, CatchUp];
         assert_eq!(waiting(Deploy, |it| it.rollout = Some(RolloutId(7))), held);
-        assert_eq!(waiting(Deploy, |it| it.rollback = Some(RolloutId(7))), held);
+        assert_eq!(
+            waiting(Deploy, |it| it.rollback = Some(RolloutId(7))),
+            [UrgentDeploy, Withdrawal, Deploy, Rotation, Restart, CatchUp]
+        );
     }
 
     #[test]
@@ -252,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn running_restart_holds_only_deploys() {
+    fn running_restart_holds_only_deploys_and_withdrawals() {
         let (mut world, file) = World::with_fleet(1, FILE);
         world.deployed(1, &file);
         world.ok(EnvironmentAction::Restart {
@@ -261,7 +266,10 @@ mod tests {
             target: None,
             why: None,
         });
-        assert_eq!(waiting(Deploy, |it| *it = world.deployment()), [UrgentDeploy, Deploy]);
+        assert_eq!(
+            waiting(Deploy, |it| *it = world.deployment()),
+            [UrgentDeploy, Withdrawal, Deploy]
+        );
     }
 
     #[test]

@@ -97,7 +97,7 @@ impl History {
             let before = self.progress;
             self.calm_round()?;
             self.end_silence()?;
-            self.end_rechecks()?;
+            self.end_withdrawals()?;
             let builds =
                 Vec::from_iter(state::open_builds(&self.world.tables).into_iter().cloned());
             builds.into_iter().try_for_each(|build| self.build(build))?;
@@ -158,7 +158,7 @@ impl History {
                     "liveness: nobody is cordoned, and {place} retains {retained:?}"
                 ));
             }
-            if deployment.warm_until().is_some() || deployment.recheck().is_some() {
+            if deployment.warm_until().is_some() || deployment.withdrawal().is_some() {
                 return Err(format!("liveness: {place} keeps its old release warm for ever"));
             }
 

@@ -119,7 +119,7 @@ impl History {
         for deployment in state::deployments(&self.world.tables) {
             let Some(split) = deployment.split else { continue };
             let has_ended =
-                matches!(split.phase, SplitPhase::Complete { .. } | SplitPhase::Recheck { .. });
+                matches!(split.phase, SplitPhase::Complete { .. } | SplitPhase::Suspended { .. });
             if has_ended && self.random.chance(25) {
                 self.note("rollback asked for");
                 return self
@@ -177,7 +177,7 @@ impl History {
             return;
         };
         self.note(match &split.phase {
-            SplitPhase::Recheck { .. } => return,
+            SplitPhase::Suspended { .. } => return,
             SplitPhase::Withdrawn => "traffic withdrawn",
             SplitPhase::Complete { .. } => "old release kept warm",
             SplitPhase::Trial(_) if split.weight() == Weight::ZERO => "traffic held back",

@@ -1,22 +1,29 @@
-//! The watch after a switch: faults that come and go while it looks, and people who end a recheck.
+//! The watch: faults that come and go while it looks, during rollouts, probations and rollbacks.
 
 use swell_records::{
     command::{Action, Command},
-    rollout::{RolloutAction, watch::WatchStep},
+    rollout::{
+        RolloutAction,
+        watch::{Depth, WatchStep, Withdrawal},
+    },
 };
 use swell_rules::rollout::watch::testing::{Fault, step_under};
 
 use super::{History, Step};
 use crate::state;
 
-const FAULTS: [Fault; 7] = [
+const FAULTS: [Fault; 11] = [
     Fault::None,
     Fault::Release,
     Fault::Release,
-    Fault::Above(75),
     Fault::Above(30),
     Fault::Outage,
     Fault::Hang,
+    Fault::Flood,
+    Fault::CalleeFlood,
+    Fault::Leak,
+    Fault::Percent { old: 60, new: 0 },
+    Fault::Silence,
 ];
 
 impl History {
@@ -37,10 +44,10 @@ impl History {
         Ok(())
     }
 
-    /// Without faults, every recheck must end or ask a person.
-    pub(super) fn end_rechecks(&mut self) -> Step {
+    /// Without faults, every withdrawal must end.
+    pub(super) fn end_withdrawals(&mut self) -> Step {
         for deployment in state::deployments(&self.world.tables) {
-            if deployment.recheck().is_some_and(|recheck| !recheck.stage.is_held())
+            if deployment.withdrawal().is_some()
                 && let Some(step) = step_under(&self.world.tables, &deployment, Fault::None)
             {
                 self.lead(step)?;
@@ -53,14 +60,15 @@ impl History {
     pub(super) fn note_watch(&mut self, command: &Command) {
         let Action::Rollout(RolloutAction::Watch { step, .. }) = &command.action else { return };
         self.note(match step {
-            WatchStep::Begin(_) => "recheck begun",
-            WatchStep::Widen(_) => "recheck went to half",
-            WatchStep::Relieve => "recheck relieved the new release",
-            WatchStep::Hold(..) => "recheck held",
-            WatchStep::Return(..) => "recheck returned its users",
-            WatchStep::Alert(_) => "watch only alerted",
+            WatchStep::Withdraw(Withdrawal { depth: Depth::Users, .. }) => "users withdrawn",
+            WatchStep::Withdraw(_) => "withdrawal started the old release",
+            WatchStep::Deepen => "withdrawal stopped the instances",
+            WatchStep::Return(_) => "withdrawal returned its users",
+            WatchStep::Note(_) => "watch only alerted",
             WatchStep::RollBack(_) => "watch rolled back",
-            WatchStep::Repeat(_) | WatchStep::KeepWarm => return,
+            WatchStep::GoBack(_) => "release in place went back",
+            WatchStep::Finish => "probation ended",
+            WatchStep::GoForward(_) | WatchStep::Recover | WatchStep::KeepWarm => return,
         });
     }
 }

@@ -95,7 +95,7 @@ pub struct Checks {
     /// the next deploy.
     withdrawn: BTreeMap<Place, ReleaseId>,
     /// Number of times that the watch has moved the users of each rollout back.
-    rechecks: BTreeMap<RolloutId, u32>,
+    withdrawals: BTreeMap<RolloutId, u32>,
     aborted: BTreeSet<RolloutId>,
     /// The failed targets that a person accepted when they last forced a promotion.
     accepted: BTreeMap<RolloutId, RoaringBitmap>,

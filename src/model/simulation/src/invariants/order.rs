@@ -57,15 +57,15 @@ impl Checks {
     }
 }
 
-/// At most one of a rollout, a restart and a recheck changes a deployment, and only a deploy
+/// At most one of a rollout, a restart and a withdrawal changes a deployment, and only a deploy
 /// changes a detached one.
 fn has_one_owner(deployment: &Deployment) -> Check {
     let is_restarting = deployment.open_restart().is_some();
-    // A rollout that has moved all users is watched while it bakes.
-    let watch = deployment.recheck().and(deployment.open_watch());
-    let is_rechecking = watch.is_some_and(|watch| Some(watch.rollout) != deployment.rollout);
+    // A rollout is watched while it bakes.
+    let watch = deployment.withdrawal().and(deployment.watch.as_ref());
+    let is_withdrawing = watch.is_some_and(|watch| Some(watch.rollout) != deployment.rollout);
     let is_rolling_out = deployment.rollout.is_some();
-    let owners = [is_restarting, is_rechecking, is_rolling_out || deployment.is_detached()];
+    let owners = [is_restarting, is_withdrawing, is_rolling_out || deployment.is_detached()];
     if owners.into_iter().filter(|is_active| *is_active).count() > 1 {
         return Err(format!("order: several activities change {deployment:?}"));
     }

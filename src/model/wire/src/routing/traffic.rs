@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::measurement::AssetCounts;
 use serde::{Deserialize, Serialize};
-use swell_analysis::{Assessment, Concern, Report, Totals};
+use swell_analysis::{Assessment, Concern, Report, Timeline, Totals};
 use swell_records::{
     failing_requests::LastMinute,
     rollout::{BlownFuse, Deployment},
 };
 use swell_values::{
-    ids::{EnvironmentName, GatewayId, PipelineName, ReleaseId, RolloutId, ServiceName},
+    ids::{
+        DeploymentId, EnvironmentName, GatewayId, PipelineName, ReleaseId, RolloutId, ServiceName,
+    },
     service::ServiceKey,
     units::Millis,
 };
@@ -74,6 +76,29 @@ pub struct RecentTraffic {
     /// `None` for the requests that the gateway refused, because the service had no instance.
     pub release: Option<ReleaseId>,
     pub totals: Totals,
+    /// The same requests by time. Gateways of version 0.2.0 send none.
+    #[serde(default, skip_serializing_if = "Timeline::is_empty")]
+    pub timeline: Timeline,
+    /// Whether users have lately come from many addresses, and not only from a monitor.
+    #[serde(default)]
+    pub has_many_sources: bool,
+}
+
+/// The requests of one release at several gateways, within [`RECENT_WINDOW`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ReleaseTraffic {
+    pub totals: Totals,
+    pub timeline: Timeline,
+    /// See [`RecentTraffic::has_many_sources`].
+    pub has_many_sources: bool,
+}
+
+impl ReleaseTraffic {
+    fn add(&mut self, other: &Self) {
+        self.totals.add(&other.totals);
+        self.timeline.add(&other.timeline);
+        self.has_many_sources |= other.has_many_sources;
+    }
 }
 
 /// Identifies the reports of one round.
@@ -171,7 +196,7 @@ impl TrialTraffic {
 /// The requests within [`RECENT_WINDOW`] at several gateways, by environment and release.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecentTotals(
-    BTreeMap<(PipelineName, EnvironmentName), BTreeMap<Option<ReleaseId>, Totals>>,
+    BTreeMap<(PipelineName, EnvironmentName), BTreeMap<Option<ReleaseId>, ReleaseTraffic>>,
 );
 
 impl RecentTotals {
@@ -181,15 +206,20 @@ impl RecentTotals {
             .0
             .entry((recent.service.pipeline.clone(), recent.service.environment.clone()))
             .or_default();
-        releases.entry(recent.release.clone()).or_default().add(&recent.totals);
+        let RecentTraffic { totals, mut timeline, has_many_sources, .. } = recent.clone();
+        if timeline.is_empty() {
+            timeline = Timeline::undated((&totals).into());
+        }
+        let traffic = ReleaseTraffic { totals, timeline, has_many_sources };
+        releases.entry(recent.release.clone()).or_default().add(&traffic);
     }
 
     /// Adds what the gateways of another server have reported.
     pub fn merge(&mut self, other: Self) {
         for (deployment, releases) in other.0 {
             let known = self.0.entry(deployment).or_default();
-            for (release, totals) in releases {
-                known.entry(release).or_default().add(&totals);
+            for (release, traffic) in releases {
+                known.entry(release).or_default().add(&traffic);
             }
         }
     }
@@ -208,18 +238,31 @@ impl RecentTotals {
         sum
     }
 
-    /// What a deploy needs to know of the requests of `deployment`.
+    /// What a deploy needs to know of the requests of `deployment`, without its callees.
     pub fn last_minute(&self, deployment: &Deployment) -> LastMinute {
         LastMinute {
             requests: self.of(deployment).figures().requests,
             serving: self.of_serving_releases(deployment).figures().into(),
+            callees: Default::default(),
         }
     }
 
-    /// The requests of one release of `deployment`.
-    pub fn of_release(&self, deployment: &Deployment, release: &ReleaseId) -> Totals {
-        let found = self.by_release(deployment).find(|(other, _)| *other == Some(release));
-        found.map(|(_, totals)| totals.clone()).unwrap_or_default()
+    /// The requests of each release of a deployment. Those that found no instance have no release.
+    pub fn releases_of(
+        &self,
+        id: &DeploymentId,
+    ) -> impl Iterator<Item = (Option<&ReleaseId>, &ReleaseTraffic)> + use<'_> {
+        let releases = self.0.get(&(id.pipeline.clone(), id.environment.clone()));
+        releases.into_iter().flatten().map(|(release, traffic)| (release.as_ref(), traffic))
+    }
+
+    /// The requests of several deployments together.
+    pub fn timeline_of(&self, deployments: &[DeploymentId]) -> Timeline {
+        let mut sum = Timeline::default();
+        for (_, traffic) in deployments.iter().flat_map(|id| self.releases_of(id)) {
+            sum.add(&traffic.timeline);
+        }
+        sum
     }
 
     /// The requests of `deployment`, excluding releases that no longer get traffic, so that a
@@ -245,7 +288,6 @@ impl RecentTotals {
         &self,
         deployment: &Deployment,
     ) -> impl Iterator<Item = (Option<&ReleaseId>, &Totals)> {
-        let releases = self.0.get(&(deployment.pipeline.clone(), deployment.environment.clone()));
-        releases.into_iter().flatten().map(|(release, totals)| (release.as_ref(), totals))
+        self.releases_of(&deployment.id()).map(|(release, traffic)| (release, &traffic.totals))
     }
 }

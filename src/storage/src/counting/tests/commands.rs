@@ -412,7 +412,7 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
         world.deployed(2, file);
         let split = world.deployment().split.unwrap();
         let step = swell_records::rollout::watch::WatchStep::KeepWarm;
-        RolloutAction::Watch { rollout: split.rollout, round: split.rounds, step }.into()
+        RolloutAction::Watch { rollout: split.rollout, after: 0, step }.into()
     }),
     ("record of failing requests", |_, _| {
         let failing = Some(FailingRequests {

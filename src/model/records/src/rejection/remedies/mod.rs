@@ -245,7 +245,7 @@ fn invalid_value(value: &InvalidValue) -> Vec<Remedy> {
         TargetsWithdrawn(release) => {
             remedies![Look::Data(release.pipeline.clone()), Manage::UncordonSomeTarget]
         }
-        RestartInRecheck { environment, old, rollout } => remedies![
+        RestartInWithdrawal { environment, old, rollout } => remedies![
             Remedy::Promote { rollout: *rollout, force: false },
             Remedy::RollBack {
                 deployment: DeploymentId::new(&old.pipeline, environment),

@@ -19,7 +19,7 @@ use swell_wire::routing::traffic::{
     RecentTotals, RecentTraffic, TrialKey, TrialReport, TrialTraffic,
 };
 
-use super::splits::{SecondDeploy, abort, baking, second_deploy, text};
+use super::splits::{SecondDeploy, abort, baking, text};
 use super::watch::switched;
 use crate::{
     monitoring::{
@@ -168,12 +168,12 @@ fn release_that_fails_requests_or_is_slower_fails_long_before_its_bake_ends() {
 }
 
 #[test]
-fn comparison_with_the_past_starts_a_recheck_or_else_asks_a_person() {
-    assert!(begins_recheck(HALF_FAIL, 5));
+fn comparison_with_the_past_starts_a_withdrawal_or_else_asks_a_person() {
+    assert!(begins_withdrawal(HALF_FAIL, 5));
 
-    // These targets report no warm instances.
-    let mut deploy = second_deploy(2, "strategy = 'blue-green'");
-    deploy.converge();
+    // While a target is away, nobody is withdrawn.
+    let mut deploy = switched();
+    deploy.world.connect(1, &[0, 1, 2].into());
     assert_eq!(
         judged(&deploy, HALF_FAIL, 5),
         Some((Verdict::Inconclusive, Finding::Worse(Symptom::Errors)))
@@ -215,15 +215,15 @@ fn release_with_too_few_requests_proceeds_unjudged_unless_the_file_asks_for_a_pa
 fn release_that_plainly_fails_its_few_users_does_not_pass_unjudged() {
     let load = Load { per_second: 1, ..HALF_FAIL };
     assert_eq!(judged(&switched(), load, 10), None);
-    assert!(begins_recheck(load, 70));
+    assert!(begins_withdrawal(load, 70));
 }
 
-/// Whether `seconds` of `load` after a blue-green switch move a tenth of the users back.
-fn begins_recheck(load: Load, seconds: u64) -> bool {
+/// Whether `seconds` of `load` after a blue-green switch move the users back.
+fn begins_withdrawal(load: Load, seconds: u64) -> bool {
     let mut deploy = switched();
     let readings = readings(&deploy, &recorded(&deploy, load, seconds), seconds);
     deploy.world.ok(action(&deploy, &readings, seconds).unwrap());
-    deploy.traffic() == "90%"
+    deploy.traffic() == "0%"
 }
 
 /// The action after `seconds` in which each release got `requests`, and one of them failed all.
@@ -509,6 +509,8 @@ fn minute(release: &ReleaseId, errors: u64) -> RecentTotals {
     let mut totals = Totals::default();
     (0..1000).for_each(|request| totals.record(if request < errors { FAILED } else { GOOD }));
     recent.add(&RecentTraffic {
+        timeline: Default::default(),
+        has_many_sources: false,
         service: "shop/production/web".parse().unwrap(),
         release: Some(release.clone()),
         totals,
@@ -597,6 +599,8 @@ fn minute_without_instances() -> RecentTotals {
     (0..100).for_each(|_| totals.record(FAILED));
     let mut recent = RecentTotals::default();
     recent.add(&RecentTraffic {
+        timeline: Default::default(),
+        has_many_sources: false,
         service: "shop/production/web".parse().unwrap(),
         release: None,
         totals,

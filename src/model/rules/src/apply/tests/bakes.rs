@@ -22,7 +22,11 @@ pub(super) fn next_release(targets: u32, earlier: u8, keys: &str) -> (World, Rel
 }
 
 fn bakes(world: &World, release: &ReleaseId, requests: u64) -> String {
-    let recent = Some(LastMinute { requests, serving: FailureRate { requests, errors: 0 } });
+    let recent = Some(LastMinute {
+        requests,
+        serving: FailureRate { requests, errors: 0 },
+        callees: FailureRate::default(),
+    });
     let planned =
         planned_for_traffic(&world.tables, &name("production"), release, Purpose::Deploy, recent)
             .unwrap();
@@ -77,8 +81,11 @@ fn release_that_replaces_one_without_instances_gets_no_canary_and_only_the_requi
 fn release_that_keeps_crashing_counts_as_down_only_while_it_fails_its_users() {
     let (mut world, release) = next_release(1, 1, "");
     let is_split = |world: &World, errors| {
-        let recent =
-            Some(LastMinute { requests: 10, serving: FailureRate { requests: 10, errors } });
+        let recent = Some(LastMinute {
+            requests: 10,
+            serving: FailureRate { requests: 10, errors },
+            callees: FailureRate::default(),
+        });
         let place = name("production");
         let planned = planned_for_traffic(&world.tables, &place, &release, Purpose::Deploy, recent);
         planned.unwrap().settings.unsplit.is_none()

@@ -1,4 +1,4 @@
-//! Tests the watch after a switch. Each step is decided as by a new leader, from state alone.
+//! Tests the watch. Unless a test says otherwise, each step is decided as by a new leader.
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
@@ -8,32 +8,71 @@ use swell_records::{
         EnvironmentAction, FleetAction,
         observation::{InstanceState, Observation, Progress, TargetFailure, observation_key},
     },
-    placement::PlacementAction,
+    gate::Gate,
     restore::RestoreAction,
     rollout::{
-        Healing, PauseReason, Purpose, RolloutAction, RolloutState,
-        watch::{Obstacle, WatchOutcome, WatchStep},
+        Healing, PauseReason, Purpose, RolloutAction, RolloutState, Verdict,
+        finding::{FindingKind, Obstacle},
+        watch::{PROBATION_MAX, WatchStep},
     },
+    task::TaskExit,
 };
 use swell_values::{subject::Subject, testing::name, units::Millis};
 
 use super::{
-    splits::{SecondDeploy, second_deploy},
+    splits::{SecondDeploy, abort, second_deploy, text},
     warm::{completed, report_old},
 };
 use crate::{
     monitoring::{diagnosis::Cause, failure_rise::Rise},
-    rollout::watch::testing::{Fault, step_under, step_within},
+    rollout::watch::testing::{Fault, Watcher, step_under},
     testing::*,
     workload::flag::watch::next_flag_step,
 };
 
-/// Takes at most `most` steps, and returns the new release's share after each.
+const WORKER: &str = "[service.worker]\ncommand = ['bin/worker']";
+
+/// Lets the targets run what they are assigned, and the rollouts go on to their next bake.
+fn settle(deploy: &mut SecondDeploy) {
+    if let Some(rollback) = deploy.world.deployment().rollback {
+        deploy.world.begin(rollback);
+        deploy.world.complete(rollback);
+    }
+    if deploy.head().state == RolloutState::RollingBack {
+        deploy.world.drive(deploy.id);
+    }
+    for target in deploy.world.members() {
+        let assigned = deploy.world.assigned(target);
+        if assigned.as_ref() == Some(&deploy.new) && deploy.beside(target).is_some() {
+            report_old(deploy, target, InstanceState::Warm);
+        } else {
+            deploy.world.report(target, assigned.as_ref(), Progress::Healthy, true);
+        }
+    }
+    let rollout = deploy.world.rollout(deploy.id);
+    let is_free = deploy.world.deployment().withdrawal().is_none() && rollout.paused.is_none();
+    if rollout.is_interrupted() && is_free {
+        deploy.pass();
+    }
+}
+
+fn name_of(action: &RolloutAction) -> String {
+    let RolloutAction::Watch { step, .. } = action else { panic!("not a step of the watch") };
+    match step {
+        WatchStep::Withdraw(_) => "withdraw".to_owned(),
+        WatchStep::Return(finding) => format!("return({})", finding.kind.name()),
+        WatchStep::Note(finding) => finding.kind.name().to_owned(),
+        step => format!("{step:?}").split('(').next().unwrap().to_lowercase(),
+    }
+}
+
+/// Takes at most `most` steps, and returns their names.
 fn steps(deploy: &mut SecondDeploy, fault: Fault, most: usize) -> String {
     let step = || {
         let step = step_under(&deploy.world.tables, &deploy.world.deployment(), fault)?;
-        deploy.world.ok(step);
-        Some(deploy.traffic())
+        deploy.world.ok(step.clone());
+        settle(deploy);
+        Some(name_of(&step))
     };
     Vec::from_iter(std::iter::from_fn(step).take(most)).join(" ")
 }
@@ -42,13 +81,60 @@ fn all_steps(deploy: &mut SecondDeploy, fault: Fault) -> String {
     steps(deploy, fault, 20)
 }
 
-fn outcome(deploy: &SecondDeploy) -> WatchOutcome {
-    deploy.world.deployment().watch.unwrap().outcome.unwrap()
+fn finding(deploy: &SecondDeploy) -> FindingKind {
+    deploy.world.deployment().watch.unwrap().finding.unwrap().kind
 }
 
-fn held() -> SecondDeploy {
+/// A rollout to four targets in its first bake, at 5 %, whose file ends with `more`.
+fn canary(more: &str) -> SecondDeploy {
+    let mut deploy = second_deploy(4, &format!("bake = '10s'\nwaves = [1, '100%']\n{more}"));
+    deploy.converge();
+    settle(&mut deploy);
+    deploy
+}
+
+/// A rollout of `file` with a migration, which has just started.
+fn migrating(file: &str) -> SecondDeploy {
+    let (mut world, plain) = World::with_fleet(4, file);
+    let old = world.deployed(1, &plain);
+    let text = format!("{file}\nbefore = 'migrate'\n[task.migrate]\ncommand = ['bin/migrate']");
+    let new = world.release(2, &PipelineFile::parse(&text).unwrap());
+    let id = world.start(&new, Purpose::Deploy).unwrap();
+    world.drive(id);
+    world.start_run();
+    SecondDeploy { world, id, old, new }
+}
+
+/// The same in its first bake.
+fn migrated(file: &str) -> SecondDeploy {
+    let mut deploy = migrating(file);
+    let run = deploy.world.runs().pop().unwrap().id;
+    deploy.world.end_run(run, TaskExit::Status(0));
+    deploy.pass();
+    deploy.converge();
+    settle(&mut deploy);
+    deploy
+}
+
+fn in_place_file() -> String {
+    let file = text("waves = ['100%']\nmax_unavailable = '100%'");
+    file.replace("[service.web]", "[service.web]\nstart = 'in-place'")
+}
+
+fn in_place() -> SecondDeploy {
+    SecondDeploy::in_world(World::with_fleet(4, FILE).0, &in_place_file())
+}
+
+/// A release whose predecessor has stopped.
+fn cold() -> SecondDeploy {
     let mut deploy = completed(4, "");
-    assert_eq!(all_steps(&mut deploy, Fault::Above(75)), "90% 50% 50%");
+    let stop = EnvironmentAction::StopWarmRelease {
+        name: name("production"),
+        pipeline: name("shop"),
+        rollout: deploy.id,
+    };
+    deploy.world.ok(stop);
+    settle(&mut deploy);
     deploy
 }
 
@@ -80,67 +166,258 @@ pub(super) fn switched() -> SecondDeploy {
     deploy
 }
 
-#[test]
-fn release_that_is_worse_at_half_is_rolled_back_and_quarantined_without_a_hold() {
-    let mut deploy = completed(4, "");
-    assert_eq!(all_steps(&mut deploy, Fault::None), "");
-    assert_eq!(all_steps(&mut deploy, Fault::Release), "90% 50% 50% 0%");
-
-    let rollback = deploy.world.deployment().rollback.unwrap();
-    deploy.world.begin(rollback);
-    deploy.world.complete(rollback);
-    let deployment = deploy.world.deployment();
-    assert_eq!(deployment.quarantined[0].rollout, deploy.id);
-    assert_eq!((deployment.stable, deployment.hold), (Some(deploy.old), None));
-}
+const CONVICTION: &str = "withdraw return(failures-ended) withdraw rollback";
 
 #[test]
-fn outage_and_surge_return_the_users_and_are_looked_into_only_twice() {
-    for (fault, shares) in [
-        (Fault::Outage, "90% 100% 90% 100% 100%"),
-        (Fault::Above(30), "90% 50% 100% 90% 50% 100% 100%"),
-    ] {
+fn release_whose_failures_end_and_return_with_it_is_rolled_back_without_a_hold() {
+    for fault in [Fault::Release, Fault::Hang] {
         let mut deploy = completed(4, "");
-        assert_eq!(all_steps(&mut deploy, fault), shares);
-        assert_eq!(outcome(&deploy), WatchOutcome::Alerted(Obstacle::RechecksUsed));
+        assert_eq!(all_steps(&mut deploy, Fault::None), "");
+        assert_eq!(steps(&mut deploy, fault, 1), "withdraw");
+        assert_eq!(deploy.traffic(), "0%");
+        assert_eq!(steps(&mut deploy, fault, 1), "return(failures-ended)");
+        assert_eq!(deploy.traffic(), "100%");
+        assert_eq!(all_steps(&mut deploy, fault), "withdraw rollback finish");
+
+        let deployment = deploy.world.deployment();
+        assert_eq!(deployment.quarantined[0].rollout, deploy.id);
+        assert_eq!(deployment.stable, Some(deploy.old));
+        assert_eq!(deployment.hold, None);
     }
 }
 
 #[test]
-fn failures_that_end_during_a_recheck_return_the_users_unless_that_happens_again() {
-    let mut deploy = completed(4, "");
-    steps(&mut deploy, Fault::Outage, 1);
-    assert_eq!(all_steps(&mut deploy, Fault::None), "100%");
-    assert_eq!(all_steps(&mut completed(4, ""), Fault::Above(95)), "90% 100% 90% 50% 50%");
+fn canary_that_harms_the_old_release_or_a_callee_is_rolled_back() {
+    for fault in [Fault::Flood, Fault::CalleeFlood] {
+        let mut deploy = canary("");
+        assert_eq!(steps(&mut deploy, fault, 4), CONVICTION);
+        assert_eq!(deploy.head().state, RolloutState::RolledBack);
+    }
 }
 
 #[test]
-fn release_that_recovers_at_half_is_not_rolled_back() {
+fn rollout_waits_for_a_withdrawal_and_then_repeats_its_bake() {
+    let mut deploy = canary("");
+    let bake = deploy.head().step;
+    steps(&mut deploy, Fault::Outage, 1);
+    assert_eq!(deploy.world.drive(deploy.id), "withdrawal");
+
+    assert_eq!(all_steps(&mut deploy, Fault::Outage), "deepen return(elsewhere)");
+    assert_eq!(deploy.head().step, bake);
+    assert_eq!(deploy.head().pending, [Gate::Analysis]);
+    assert_eq!(deploy.traffic(), "5%");
+}
+
+#[test]
+fn instances_that_do_the_harm_give_way_to_the_old_release() {
     let mut deploy = completed(4, "");
-    steps(&mut deploy, Fault::Release, 3);
-    assert_eq!(all_steps(&mut deploy, Fault::None), "50%");
+    assert_eq!(steps(&mut deploy, Fault::Leak, 2), "withdraw deepen");
+    assert_eq!(deploy.world.assigned(0).as_ref(), Some(&deploy.old));
+    assert_eq!(steps(&mut deploy, Fault::Leak, 3), "return(failures-ended) withdraw rollback");
+    assert_eq!(deploy.world.deployment().recall, None);
+}
+
+#[test]
+fn outage_and_surge_return_the_users_and_are_tested_at_most_twice() {
+    for fault in [Fault::Outage, Fault::Above(30)] {
+        let mut deploy = completed(4, "");
+        for _ in 0..2 {
+            assert_eq!(all_steps(&mut deploy, fault), "withdraw deepen return(elsewhere)");
+            assert_eq!(deploy.traffic(), "100%");
+            assert_eq!(all_steps(&mut deploy, Fault::None), "recover");
+        }
+        assert_eq!(all_steps(&mut deploy, fault), "withdrawals-used");
+        assert_eq!(deploy.world.assigned(0).as_ref(), Some(&deploy.new));
+    }
+}
+
+#[test]
+fn two_short_outages_do_not_convict_a_release() {
+    let mut deploy = completed(4, "");
+    for _ in 0..2 {
+        steps(&mut deploy, Fault::Outage, 1);
+        assert_eq!(all_steps(&mut deploy, Fault::None), "return(failures-ended) recover");
+    }
+    assert_eq!(deploy.traffic(), "100%");
+}
+
+#[test]
+fn withdrawal_to_a_release_that_does_worse_ends_at_once_and_is_not_repeated() {
+    let mut deploy = completed(4, "");
+    let fault = Fault::Percent { old: 90, new: 10 };
+    let mut watcher = Watcher::default();
+    let step = watcher.step(&deploy.world.tables, &deploy.world.deployment(), fault, 60);
+    deploy.world.ok(step.unwrap());
+
+    let step = watcher.step(&deploy.world.tables, &deploy.world.deployment(), fault, 15).unwrap();
+    assert_eq!(name_of(&step), "return(old-is-worse)");
+    deploy.world.ok(step);
+    assert_eq!(all_steps(&mut deploy, fault), "");
+    assert_eq!(deploy.traffic(), "100%");
+}
+
+#[test]
+fn users_are_not_withdrawn_from_a_canary_that_works_to_a_release_that_is_down() {
+    let mut deploy = canary("");
+    assert_eq!(all_steps(&mut deploy, Fault::Percent { old: 90, new: 0 }), "old-is-worse");
+    assert_eq!(deploy.traffic(), "5%");
+}
+
+#[test]
+fn migration_that_blocks_requests_is_named_while_it_runs() {
+    let mut deploy = migrating(&text(""));
+    assert_eq!(all_steps(&mut deploy, Fault::Outage), "migration-blocks");
+    let finding = deploy.world.deployment().watch.unwrap().finding.unwrap();
+    assert_eq!(finding.migration.unwrap().name, "migrate");
+}
+
+#[test]
+fn migration_that_breaks_only_the_old_release_moves_everybody_forward() {
+    let mut deploy = migrated(&text(""));
+    let fault = Fault::Percent { old: 20, new: 0 };
+    assert_eq!(all_steps(&mut deploy, fault), "migration-broke-old moved-forward");
+
+    deploy.world.complete(deploy.id);
+    settle(&mut deploy);
+    assert_eq!(all_steps(&mut deploy, Fault::None), "recover");
+    assert_eq!(all_steps(&mut deploy, Fault::Release), "old-did-worse");
+}
+
+#[test]
+fn migration_that_breaks_both_releases_pauses_the_rollout() {
+    let mut deploy = migrated(&text(""));
+    assert_eq!(
+        all_steps(&mut deploy, Fault::Outage),
+        "migration-broke-old withdraw deepen return(migration-broke-both)"
+    );
+    assert!(matches!(deploy.pause_reason(), Some(PauseReason::NoWayBack(_))));
+    assert_eq!(deploy.world.deployment().quarantined, []);
+}
+
+#[test]
+fn release_that_floods_after_a_harmless_migration_is_still_rolled_back() {
+    let mut deploy = migrated(&text(""));
+    let expected = format!("migration-broke-old {CONVICTION}");
+    assert_eq!(steps(&mut deploy, Fault::Flood, 5), expected);
+}
+
+#[test]
+fn outage_long_after_a_migration_is_not_put_down_to_it() {
+    let mut deploy = migrated(&text(""));
+    let mut watcher = Watcher::default();
+    let mut step = |deploy: &mut SecondDeploy, fault| {
+        let step = watcher.step(&deploy.world.tables, &deploy.world.deployment(), fault, 60)?;
+        Some(name_of(&step))
+    };
+    assert_eq!(step(&mut deploy, Fault::None), None);
+    assert_eq!(step(&mut deploy, Fault::Outage).unwrap(), "withdraw");
+}
+
+#[test]
+fn rollback_that_makes_things_worse_ends_the_quarantine_and_is_undone_by_the_first_remedy() {
+    let mut deploy = completed(4, "");
+    let fault = Fault::Percent { old: 60, new: 0 };
+    let mut watcher = Watcher::default();
+    watcher.step(&deploy.world.tables, &deploy.world.deployment(), fault, 10);
+    deploy.ask_rollback(deploy.old.clone());
+    settle(&mut deploy);
+    assert!(deploy.world.deployment().is_quarantined(&deploy.new));
+
+    let step = watcher.step(&deploy.world.tables, &deploy.world.deployment(), fault, 60);
+    deploy.world.ok(step.unwrap());
+    assert!(!deploy.world.deployment().is_quarantined(&deploy.new));
+    deploy.world.fail_requests();
+    assert_eq!(deploy.world.diagnosis().causes[0], Cause::RollbackMadeWorse(deploy.new.clone()));
+    deploy.world.start(&deploy.new, Purpose::Deploy).unwrap();
+}
+
+#[test]
+fn release_in_place_goes_back_if_failures_jump_during_its_rollout_or_after_it() {
+    let mut baking = in_place();
+    baking.converge();
+    let mut ended = in_place();
+    ended.world.complete(ended.id);
+
+    for mut deploy in [baking, ended] {
+        assert_eq!(all_steps(&mut deploy, Fault::Release), "goback finish");
+        assert!(deploy.world.deployment().is_quarantined(&deploy.new));
+        assert_eq!(deploy.world.assigned(0), Some(deploy.old));
+    }
+}
+
+#[test]
+fn release_in_place_goes_forward_again_if_that_is_no_better_and_then_stays() {
+    let mut deploy = in_place();
+    deploy.world.complete(deploy.id);
+    assert_eq!(all_steps(&mut deploy, Fault::Outage), "goback goforward");
+
+    deploy.id = deploy.world.deployment().next.unwrap();
+    assert_eq!(deploy.world.drive(deploy.id), "deployed");
+    assert_eq!(all_steps(&mut deploy, Fault::Outage), "withdrawals-used");
+    assert_eq!(deploy.world.deployment().stable, Some(deploy.new));
+}
+
+#[test]
+fn release_in_place_whose_migration_may_have_changed_the_data_is_only_paused() {
+    let mut deploy = migrated(&in_place_file());
+    assert_eq!(all_steps(&mut deploy, Fault::Release), "data-changed");
+    assert!(matches!(deploy.pause_reason(), Some(PauseReason::NoWayBack(_))));
+    assert_eq!(deploy.world.assigned(0), Some(deploy.new));
+}
+
+#[test]
+fn release_on_probation_is_withdrawn_although_the_old_one_has_stopped() {
+    let mut deploy = cold();
+    assert_eq!(all_steps(&mut deploy, Fault::Silence), "");
+    assert_eq!(steps(&mut deploy, Fault::Release, 4), CONVICTION);
+    assert_eq!(deploy.world.deployment().stable, Some(deploy.old));
+}
+
+#[test]
+fn probation_ends_with_enough_users_or_after_three_days() {
+    for (fault, later) in [(Fault::None, Millis(0)), (Fault::Silence, PROBATION_MAX)] {
+        let mut deploy = cold();
+        let mut deployment = deploy.world.deployment();
+        let until = deployment.watch.as_mut().unwrap().probation_until.as_mut().unwrap();
+        until.0 -= later.0;
+        deploy.world.put(&deployment);
+
+        assert_eq!(all_steps(&mut deploy, fault), "finish");
+        assert_eq!(all_steps(&mut deploy, Fault::Release), "");
+    }
 }
 
 #[test]
 fn obstacle_leaves_the_users_where_they_are_whoever_proposes_a_step() {
-    for (warm, keys, obstacle) in [
-        (4, "irreversible = true", Obstacle::Irreversible),
-        (4, "analysis.mode = 'shadow'", Obstacle::Shadow),
-        (2, "", Obstacle::NotWarm),
+    let free = completed(4, "");
+    let step = step_under(&free.world.tables, &free.world.deployment(), Fault::Release).unwrap();
+    for (keys, obstacle) in [
+        ("irreversible = true", Obstacle::Irreversible),
+        ("analysis.mode = 'shadow'", Obstacle::Shadow),
     ] {
-        let mut deploy = completed(warm, keys);
-        assert_eq!(all_steps(&mut deploy, Fault::Release), "100%");
-        assert_eq!(outcome(&deploy), WatchOutcome::Alerted(obstacle));
-
-        let step = WatchStep::Begin(FailureRate::default());
-        let round = deploy.split().rounds;
-        deploy.world.refused(RolloutAction::Watch { rollout: deploy.id, round, step });
+        let mut deploy = completed(4, keys);
+        deploy.world.refused(step.clone());
+        all_steps(&mut deploy, Fault::Release);
+        assert_eq!(finding(&deploy), FindingKind::Untested(obstacle));
+        assert_eq!(deploy.traffic(), "100%");
     }
 }
 
 #[test]
-fn held_recheck_outlasts_the_warm_time_until_a_promotion_ends_the_watch() {
-    let mut deploy = held();
+fn no_withdrawal_goes_on_while_a_machine_is_away_unless_it_is_lost() {
+    let mut deploy = completed(4, "");
+    steps(&mut deploy, Fault::Outage, 1);
+    deploy.world.connect(1, &[0, 2, 3].into());
+    assert_eq!(all_steps(&mut deploy, Fault::Outage), "return(machine)");
+
+    deploy.world.ok(FleetAction::DeclareLost { targets: [1].into() });
+    assert_eq!(steps(&mut deploy, Fault::Release, 1), "withdraw");
+}
+
+#[test]
+fn withdrawal_outlasts_the_warm_time_until_a_promotion_ends_the_watch() {
+    let mut deploy = completed(4, "");
+    steps(&mut deploy, Fault::Outage, 2);
     let rollout = deploy.id;
     let pipeline = name("shop");
     deploy.world.ok(EnvironmentAction::StopWarmRelease {
@@ -148,51 +425,57 @@ fn held_recheck_outlasts_the_warm_time_until_a_promotion_ends_the_watch() {
         pipeline,
         rollout,
     });
-    assert_eq!(deploy.beside(0).as_ref(), Some(&deploy.old));
+    assert_eq!(deploy.traffic(), "0%");
 
     deploy.world.ok(RolloutAction::Promote { rollout, force: false, why: None });
+    assert_eq!(deploy.world.assigned(0).as_ref(), Some(&deploy.new));
     assert!(deploy.split().warm_until().is_some());
     assert_eq!(all_steps(&mut deploy, Fault::Release), "");
 }
 
 #[test]
-fn held_recheck_ends_with_a_rollback_or_with_proof_and_a_deploy_waits_for_that() {
-    let mut deploy = held();
-    deploy.ask_rollback(deploy.old.clone());
-    assert_eq!(deploy.traffic(), "0%");
-
-    let mut deploy = held();
+fn deploy_waits_for_a_withdrawal_and_stays_queued_behind_its_rollback() {
+    let mut deploy = completed(4, "");
+    steps(&mut deploy, Fault::Release, 3);
     let next = deploy.world.release(3, &PipelineFile::parse(FILE).unwrap());
     let waiting = deploy.world.start(&next, Purpose::Deploy).unwrap();
     assert_eq!(deploy.world.rollout(waiting).state, RolloutState::Blocked);
-    assert_eq!(all_steps(&mut deploy, Fault::Release), "50% 0%");
+    assert_eq!(steps(&mut deploy, Fault::Release, 1), "rollback");
     assert_eq!(deploy.world.deployment().next, Some(waiting));
 }
 
 #[test]
-fn recheck_gives_the_verdict_of_a_blue_green_bake() {
-    let mut bad = switched();
-    assert_eq!(all_steps(&mut bad, Fault::Release), "90% 50% 50% 0%");
-    assert_eq!(bad.head().state, RolloutState::RollingBack);
+fn pause_returns_the_workers_until_a_person_decides() {
+    let paused = || {
+        let mut deploy = canary(WORKER);
+        deploy.verdict(Gate::Analysis, Verdict::Suspect).unwrap();
+        settle(&mut deploy);
+        deploy
+    };
+    let mut deploy = paused();
+    let changed = deploy.world.wave_targets(deploy.id).min().unwrap();
+    assert_eq!(deploy.world.assigned(changed).as_ref(), Some(&deploy.old));
 
-    let mut good = switched();
-    assert_eq!(steps(&mut good, Fault::Outage, 2), "90% 100%");
-    assert_eq!(good.head().pending, []);
+    deploy.world.ok(RolloutAction::Promote { rollout: deploy.id, force: false, why: None });
+    assert_eq!(deploy.world.assigned(changed).as_ref(), Some(&deploy.new));
+    assert!(deploy.world.judge(deploy.id, Verdict::Pass).is_err(), "its targets are not back");
+    settle(&mut deploy);
+    assert_eq!(deploy.head().wave, 1);
 
-    let mut weak = switched();
-    assert_eq!(all_steps(&mut weak, Fault::Above(75)), "90% 50% 50%");
-    weak.world.ok(RolloutAction::Resume { rollout: weak.id });
-    assert_eq!(weak.traffic(), "100%");
+    let mut deploy = paused();
+    deploy.world.ok(abort(deploy.id));
+    assert_eq!(deploy.world.assigned(changed).as_ref(), Some(&deploy.old));
+    assert_eq!(deploy.world.drive(deploy.id), "rolled-back");
 }
 
 #[test]
-fn release_that_stays_down_everywhere_is_rolled_back_if_the_old_one_serves_its_users() {
+fn release_that_stays_down_everywhere_is_rolled_back_even_without_requests() {
     let mut deploy = completed(4, "");
     for target in 0..4 {
-        assert_eq!(all_steps(&mut deploy, Fault::None), "");
+        assert_eq!(all_steps(&mut deploy, Fault::Silence), "");
         fail_probe(&mut deploy, target, "answered 500");
     }
-    assert_eq!(all_steps(&mut deploy, Fault::None), "0%");
+    assert_eq!(steps(&mut deploy, Fault::Silence, 1), "rollback");
 }
 
 #[test]
@@ -200,83 +483,20 @@ fn release_whose_probes_time_out_gets_a_minute_to_work_off_its_queue() {
     let mut deploy = completed(4, "");
     (0..4).for_each(|target| fail_probe(&mut deploy, target, "no answer within 1s"));
     let world = &deploy.world;
-    let step = |seconds| step_within(&world.tables, &world.deployment(), &[Fault::None], seconds);
+    let step =
+        |seconds| Watcher::default().step(&world.tables, &world.deployment(), Fault::None, seconds);
     assert_eq!(step(50), None);
     assert!(matches!(step(80), Some(RolloutAction::Watch { step: WatchStep::RollBack(_), .. })));
 
     let mut restarted = world.deployment();
-    restarted.healing = Some(Healing { at: world.now, round: 1, targets: [info(0).name].into() });
-    assert!(step_under(&world.tables, &restarted, Fault::None).is_some(), "it hangs again");
+    let at = swell_values::units::Timestamp(world.now.0 - 1000);
+    restarted.healing = Some(Healing { at, round: 1, targets: [info(0).name].into() });
+    let step = Watcher::default().step(&world.tables, &restarted, Fault::None, 40);
+    assert!(step.is_some(), "it hangs again");
 }
 
 #[test]
-fn release_that_hangs_loses_most_users_at_once_and_is_rolled_back_unless_it_recovers() {
-    assert_eq!(all_steps(&mut completed(4, ""), Fault::Hang), "90% 5% 5% 5% 5% 0%");
-    assert_eq!(all_steps(&mut switched(), Fault::Hang), "90% 5% 0%", "it has never worked");
-
-    let mut queued = completed(4, "");
-    steps(&mut queued, Fault::Hang, 5);
-    assert_eq!(all_steps(&mut queued, Fault::None), "50% 50%");
-}
-
-#[test]
-fn relief_is_given_once_and_ends_if_the_old_release_cannot_carry_the_load() {
-    let mut weak = completed(4, "");
-    assert_eq!(steps(&mut weak, Fault::Release, 2), "90% 50%");
-    assert_eq!(steps(&mut weak, Fault::Hang, 1), "5%");
-    assert_eq!(steps(&mut weak, Fault::None, 1), "50%");
-    assert_eq!(all_steps(&mut weak, Fault::Hang), "50% 0%");
-
-    let mut surged = completed(4, "");
-    steps(&mut surged, Fault::Hang, 2);
-    assert_eq!(steps(&mut surged, Fault::Above(75), 1), "100%");
-}
-
-#[test]
-fn outage_of_one_service_does_not_excuse_the_failures_of_another() {
-    let mut deploy = completed(4, "");
-    steps(&mut deploy, Fault::Outage, 1);
-    let services = [Fault::Unproven, Fault::Outage];
-    let step = step_within(&deploy.world.tables, &deploy.world.deployment(), &services, 40);
-    deploy.world.ok(step.unwrap());
-    assert_eq!(deploy.traffic(), "50%");
-}
-
-#[test]
-fn recheck_goes_on_without_a_drained_or_a_lost_target() {
-    let mut deploy = completed(4, "");
-    steps(&mut deploy, Fault::Release, 1);
-    deploy.world.ok(FleetAction::Drain { name: info(0).name, why: None, allow_outage: true });
-    deploy.world.report(0, None, Progress::Stopped, false);
-    assert_eq!(steps(&mut deploy, Fault::Release, 1), "50%");
-
-    deploy.world.connect(1, &[0, 2, 3].into());
-    deploy.world.ok(FleetAction::DeclareLost { targets: [1].into() });
-    assert_eq!(all_steps(&mut deploy, Fault::Release), "50% 0%");
-}
-
-#[test]
-fn recheck_ends_when_the_warm_instances_are_lost() {
-    let mut deploy = completed(3, "");
-    steps(&mut deploy, Fault::Release, 2);
-    deploy.world.connect(1, &[2, 3].into());
-    deploy.world.ok(FleetAction::DeclareLost { targets: [0, 1].into() });
-    assert_eq!(all_steps(&mut deploy, Fault::Release), "100%");
-    assert_eq!(outcome(&deploy), WatchOutcome::Alerted(Obstacle::NotWarm));
-}
-
-#[test]
-fn held_recheck_allows_more_instances_and_goes_on() {
-    let mut deploy = held();
-    let instances = [(name("web"), 8)].into();
-    let deployment = name("shop/production");
-    deploy.world.ok(PlacementAction::Scale { deployment, instances, why: None });
-    assert_eq!(deploy.beside(0).as_ref(), Some(&deploy.old));
-    assert_eq!(all_steps(&mut deploy, Fault::Release), "50% 0%");
-}
-
-#[test]
-fn restored_cluster_does_not_continue_the_recheck_of_its_backup() {
+fn restored_cluster_does_not_continue_the_withdrawal_of_its_backup() {
     let mut deploy = completed(4, "");
     steps(&mut deploy, Fault::Release, 3);
     let rollback = step_under(&deploy.world.tables, &deploy.world.deployment(), Fault::Release);
@@ -305,7 +525,7 @@ fn rollback_pauses_the_deploy_of_the_same_release_in_another_environment() {
     let Subject::Rollout(following) = created.outcome.subject else { panic!("not a rollout") };
     deploy.world.begin(following);
 
-    all_steps(&mut deploy, Fault::Release);
+    steps(&mut deploy, Fault::Release, 4);
     let pause = deploy.world.rollout(following).head.paused.unwrap();
     assert_eq!(pause.reason, PauseReason::RolledBackIn(name("production")));
 }
@@ -334,7 +554,7 @@ fn flag_is_named_instead_of_the_release_until_its_change_is_undone() {
     let mut failing = world.clone();
     failing.fail_requests();
     assert_eq!(failing.diagnosis().causes, [Cause::Flag(name("cart"))]);
-    assert_eq!(all_steps(&mut deploy, Fault::Release), "100%");
+    assert_eq!(all_steps(&mut deploy, Fault::Release), "flag");
 
     deploy.world.ok(change(FlagEdit::Undo));
     assert_eq!(deploy.world.deployment().flag_watch, None);

@@ -89,6 +89,7 @@ fn set_aside<T: Tables>(
     deployment.restart = None;
     deployment.split = None;
     deployment.watch = None;
+    deployment.recall = None;
     deployment.flag_watch = None;
     deployment.healing = None;
 

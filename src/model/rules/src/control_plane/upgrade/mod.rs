@@ -16,6 +16,7 @@
 pub mod election;
 #[cfg(test)]
 mod leftovers;
+mod rechecks;
 
 use swell_records::{
     build::Runner,
@@ -38,6 +39,7 @@ type Step<T> = fn(&mut T) -> Result<(), TablesError>;
 pub fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
     let steps: &[Step<T>] = &[
         // In the order in which they run.
+        rechecks::convert,
     ];
 
     steps.iter().try_for_each(|step| step(tables))

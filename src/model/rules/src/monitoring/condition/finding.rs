@@ -9,7 +9,7 @@ use swell_records::{
     fleet::observation::InstanceWarning,
     placement::OldCopy,
     remedy::Remedy,
-    rollout::{PastRollout, TargetSample, watch::HoldCause},
+    rollout::{PastRollout, TargetSample},
     server::ServerInfo,
 };
 use swell_values::{
@@ -47,10 +47,6 @@ pub enum Cause {
     /// The first warning of a deployment's diagnosis.
     Warning {
         deployment: DeploymentId,
-    },
-    TrafficHeld {
-        deployment: DeploymentId,
-        cause: HoldCause,
     },
     FirstDeployFailed {
         deployment: DeploymentId,

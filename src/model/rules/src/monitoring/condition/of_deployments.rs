@@ -4,7 +4,7 @@ use swell_records::{
     condition::{ConditionKind, kind::LISTED_FOR},
     fleet::observation::{Observation, observation_key},
     health::TargetHealth,
-    rollout::{Deployment, RolloutState, TargetSample, watch::RecheckStage},
+    rollout::{Deployment, RolloutState, TargetSample},
     tables::{ReadTables, TablesError},
 };
 use swell_values::units::Timestamp;
@@ -63,7 +63,6 @@ fn find_stuck<T: ReadTables>(
 ) -> Result<Vec<Finding>, TablesError> {
     let id = deployment.id();
     let mut found = Vec::from_iter(failed_first_deploy(deployment, health));
-    found.extend(held_traffic(deployment));
     if let Some(comparison) = Comparison::of(tables, deployment)? {
         let cause = Cause::Detached(comparison);
         found.push(Finding::of_deployment(&id, "restore", ConditionKind::Detached, cause));
@@ -161,17 +160,6 @@ fn warned_instances<T: ReadTables>(
         targets: TargetSample::of(tables, targets)?,
     };
     Ok(Some(Finding::of_deployment(&id, kind.name(), kind, cause)))
-}
-
-/// A rollout that has not ended is paused instead, and has its own notice.
-fn held_traffic(deployment: &Deployment) -> Option<Finding> {
-    let RecheckStage::Held(cause) = deployment.recheck()?.stage else { return None };
-    if deployment.rollout.is_some() {
-        return None;
-    }
-    let id = deployment.id();
-    let cause = Cause::TrafficHeld { deployment: id.clone(), cause };
-    Some(Finding::of_deployment(&id, "traffic", ConditionKind::TrafficHeld, cause))
 }
 
 /// This lasts through the next try, until that serves or has a condition of its own.

@@ -66,18 +66,16 @@ pub enum Cause {
         suspicion: Suspicion,
         way_back: WayBack,
     },
-    /// This release worked until a rollback left it.
+    /// This release did better than the one for which a rollback left it.
     RollbackMadeWorse(ReleaseId),
     /// Nothing that Groundswell knows fits the failures.
     Unexplained,
 
     /// The watch over this rollout has taken users off its release, to see whether that helps.
     WithdrawalRunning(RolloutId),
-    /// The users of this rollout stay divided in half until a person decides.
-    WithdrawalHeld(RolloutId),
     /// The failures went on while this release had no users.
     OutageElsewhere(ReleaseId),
-    /// The migration broke the release `old`, so all users were moved forward.
+    /// The migration broke the release `old`.
     MigrationBrokeOld {
         migration: Migration,
         old: ReleaseId,
@@ -86,6 +84,14 @@ pub enum Cause {
     MigrationBrokeBoth {
         rollout: RolloutId,
         migration: Migration,
+        snapshots: Vec<(VolumeName, u64)>,
+    },
+    /// The failures began with `release`, which starts in place. Its migration or its image may have
+    /// changed the data, so the release before may not work any more.
+    DataChanged {
+        rollout: RolloutId,
+        release: ReleaseId,
+        migration: Option<Migration>,
         snapshots: Vec<(VolumeName, u64)>,
     },
     /// The release `old` fails more than `new`.
@@ -165,16 +171,14 @@ impl Cause {
     pub(super) const fn rank(&self) -> u8 {
         match self {
             // A comparison shows what differs between two releases, whatever else is broken.
-            Self::MigrationBrokeOld { .. }
-            | Self::OldIsWorse { .. }
-            | Self::WithdrawalHeld(_)
-            | Self::SlowStart { .. } => 0,
+            Self::MigrationBrokeOld { .. } | Self::OldIsWorse { .. } | Self::SlowStart { .. } => 0,
             Self::Accessory { trouble: AccessoryTrouble::Snapshot, .. } => 8,
             // A restart that is over explains less than a machine that is still away.
             Self::Accessory { trouble: AccessoryTrouble::Restarted, .. } | Self::Reboot => 3,
             Self::Transfer | Self::Accessory { .. } | Self::MigrationRunning { .. } => 1,
             Self::TargetsAway(_) | Self::CalleeFails(_) => 2,
-            Self::MigrationBrokeBoth { .. } | Self::OldPassword | Self::Flag(_) => 4,
+            Self::MigrationBrokeBoth { .. } | Self::DataChanged { .. } => 4,
+            Self::OldPassword | Self::Flag(_) => 4,
             Self::WithdrawalRunning(_) | Self::RollbackRunning(_) | Self::MemoryKill(_) => 5,
             Self::TargetFails(_) | Self::RollbackMadeWorse(_) | Self::OutageElsewhere(_) => 6,
             Self::Release { .. } | Self::OldReleaseFails { .. } | Self::BothReleasesFail => 7,

@@ -34,6 +34,7 @@ use swell_records::{
 use swell_values::units::{Millis, Timestamp};
 
 pub use self::cause::{AccessoryTrouble, Cause, Suspicion, WayBack};
+pub(crate) use self::of_outages::troubled_accessory;
 pub(super) use self::of_releases::is_replacing;
 use super::health::DeploymentHealth;
 
@@ -55,7 +56,7 @@ impl Diagnosis {
     ) -> Result<Self, TablesError> {
         let case = Case::new(tables, deployment, health)?;
         let mut causes = Vec::from_iter(of_releases::slow_start(&case)?);
-        causes.extend(of_watch::causes(&case)?);
+        causes.extend(of_watch::cause(&case)?);
         if health.has_failures() {
             add_causes_of_failures(&case, &mut causes)?;
         }

@@ -1,34 +1,28 @@
 //! Finds failures of what a deployment runs on or needs. No other release would mend them.
 
-use std::collections::BTreeSet;
-
 use roaring::RoaringBitmap;
 use swell_records::{
     data::{Volume, Work},
-    domain::{CallableService, INTERNAL_PORTS},
     fleet::{
         Target, lost_of,
         observation::{Observation, observation_key},
     },
     health::{HealthState, TargetHealth},
-    release::{Release, release_key},
     rollout::{Deployment, TargetSample, accessories_of},
-    tables::{ReadTables, Scan, TablesError, key},
-    team::Owned,
+    tables::{ReadTables, TablesError, key},
 };
 use swell_values::{
-    ids::{DeploymentId, PipelineName, TargetName},
-    units::Millis,
+    ids::{PipelineName, TargetName},
+    units::{Millis, Timestamp},
 };
 
 use super::{AccessoryTrouble, Case, Cause};
-use crate::{monitoring::health::DeploymentHealth, rollout::migration};
+use crate::{
+    monitoring::health::DeploymentHealth, network::service_names::callees, rollout::migration,
+};
 
 /// How long a reboot or a restart explains failures. Its errors are counted for a minute.
 const RESTART_EXPLAINS_FOR: Millis = Millis::from_secs(120);
-
-/// The most callees whose health is read.
-const CALLEES_MAX: usize = 20;
 
 /// The outages that go on now.
 pub(super) fn lasting<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, TablesError> {
@@ -56,7 +50,7 @@ pub(super) fn lasting<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, T
         found.extend(targets_away(case)?);
     }
     found.extend(running_migration(case)?);
-    for callee in callees(case)? {
+    for callee in called(case)? {
         let health = DeploymentHealth::as_shown(case.tables, &callee)?;
         if health.failing.is_some() || health.state() == HealthState::Down {
             found.push(Cause::CalleeFails(callee.id()));
@@ -155,6 +149,23 @@ fn accessories<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Deployment>, Tab
     Ok(all)
 }
 
+/// An accessory of `owner` that does not serve, or was interrupted within `during`.
+pub(crate) fn troubled_accessory<T: ReadTables>(
+    tables: &T,
+    owner: &Deployment,
+    during: std::ops::RangeInclusive<Timestamp>,
+) -> Result<Option<PipelineName>, TablesError> {
+    for accessory in accessories_of(tables, &owner.id())? {
+        let was_interrupted = accessory.interrupted_at.is_some_and(|at| during.contains(&at));
+        if accessory.stable.is_some()
+            && (was_interrupted || outage_of(tables, &accessory)?.is_some())
+        {
+            return Ok(Some(accessory.pipeline));
+        }
+    }
+    Ok(None)
+}
+
 /// Why `accessory` does not serve. None if it does.
 fn outage_of<T: ReadTables>(
     tables: &T,
@@ -189,53 +200,9 @@ fn running_migration<T: ReadTables>(case: &Case<'_, T>) -> Result<Option<Cause>,
     Ok(None)
 }
 
-/// The deployments of the same environment that this one is known to call: those that list it in
-/// `callers`, and those of its own team whose hosts are in its variables.
-fn callees<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Deployment>, TablesError> {
-    let Deployment { pipeline, environment, .. } = case.deployment;
-    let team_of = |name: &PipelineName| Owned::Pipeline(name.owner()).team(case.tables);
-    let team = team_of(pipeline)?;
-
-    let mut names = BTreeSet::new();
-    let scan = Scan::prefix(key(environment.as_str()));
-    for callable in case.tables.scan::<CallableService>(&scan, INTERNAL_PORTS.into())? {
-        if callable.exposure.callers.iter().any(|caller| caller.pipeline == *pipeline) {
-            names.insert(callable.service.pipeline);
-        }
-    }
-    for name in named_in_variables(case)?.into_iter().take(CALLEES_MAX) {
-        if team_of(&name)? == team {
-            names.insert(name);
-        }
-    }
-
-    names.remove(pipeline);
-    let load = |name| Deployment::load(case.tables, &DeploymentId::new(name, environment));
-    names.iter().take(CALLEES_MAX).map(load).collect()
-}
-
-/// The pipelines whose hosts, such as `web.auth.production`, the stable release's variables name.
-fn named_in_variables<T: ReadTables>(
-    case: &Case<'_, T>,
-) -> Result<BTreeSet<PipelineName>, TablesError> {
-    let environment = &case.deployment.environment;
-    let stable = case.deployment.stable.as_ref().map(|id| case.tables.get(&release_key(id)));
-    let Some(Release { file, .. }) = stable.transpose()?.flatten() else {
-        return Ok(BTreeSet::new());
-    };
-
-    let shared = file.environment.get(environment).map(|settings| &settings.env);
-    let variables = file.service.values().map(|service| &service.env).chain(shared);
-    let is_separator = |letter: char| !letter.is_alphanumeric() && !"-_.".contains(letter);
-    let hosts = variables.flat_map(|all| all.values()).flat_map(|it| it.split(is_separator));
-    let pipeline_of = |host: &str| {
-        let (_, rest) = host.split_once('.')?;
-        let (pipeline, rest) = rest.split_once('.')?;
-        if rest.split('.').next() == Some(environment.as_str()) {
-            pipeline.parse().ok()
-        } else {
-            None
-        }
-    };
-    Ok(hosts.filter_map(pipeline_of).collect())
+/// The deployments that the stable release is known to call.
+fn called<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Deployment>, TablesError> {
+    let Some(stable) = &case.deployment.stable else { return Ok(Vec::new()) };
+    let ids = callees(case.tables, stable, &case.deployment.environment)?;
+    ids.iter().map(|id| Deployment::load(case.tables, id)).collect()
 }

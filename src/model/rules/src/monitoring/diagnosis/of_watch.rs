@@ -1,22 +1,85 @@
 //! Takes the findings of the watch over a rollout. No other part of the diagnosis reads the watch.
 
 use swell_records::{
-    rollout::watch::{ReturnCause, WatchOutcome},
-    tables::{ReadTables, TablesError},
+    data::{Volume, VolumeName},
+    rollout::{
+        RolloutHead,
+        finding::{Finding, FindingKind, Obstacle},
+        watch::Watch,
+    },
+    tables::{ReadTables, TablesError, key},
 };
 
-use super::{Case, Cause};
+use super::{Case, Cause, Suspicion, of_releases::against};
+use crate::rollout::migration::snapshots_before;
 
 /// What the watch is doing, and what it has found about failures that go on.
-pub(super) fn causes<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, TablesError> {
-    let Some(watch) = case.deployment.open_watch() else { return Ok(Vec::new()) };
-    let is_elsewhere = watch.outcome == Some(WatchOutcome::Returned(ReturnCause::OldIsNoBetter));
+pub(super) fn cause<T: ReadTables>(case: &Case<'_, T>) -> Result<Option<Cause>, TablesError> {
+    let Some(watch) = case.deployment.open_watch() else { return Ok(None) };
+    if !case.health.has_failures() {
+        return Ok(None);
+    }
+    if case.deployment.withdrawal().is_some() {
+        return Ok(Some(Cause::WithdrawalRunning(watch.rollout)));
+    }
+    match watch.lasting_finding() {
+        Some(finding) => of_finding(case, watch, finding),
+        None => Ok(None),
+    }
+}
 
-    Ok(match case.deployment.recheck() {
-        Some(recheck) if recheck.stage.is_held() => vec![Cause::WithdrawalHeld(watch.rollout)],
-        _ if !case.health.has_failures() => Vec::new(),
-        Some(_) => vec![Cause::WithdrawalRunning(watch.rollout)],
-        None if is_elsewhere => vec![Cause::OutageElsewhere(watch.new.clone())],
-        None => Vec::new(),
-    })
+fn of_finding<T: ReadTables>(
+    case: &Case<'_, T>,
+    watch: &Watch,
+    finding: &Finding,
+) -> Result<Option<Cause>, TablesError> {
+    let Watch { rollout, old, new, .. } = watch.clone();
+    Ok(Some(match (&finding.kind, finding.migration.clone()) {
+        (FindingKind::RollbackIsWorse, _) => Cause::RollbackMadeWorse(new),
+        (FindingKind::Untested(Obstacle::DataChanged), migration) => {
+            let snapshots = snapshots(case, watch)?;
+            Cause::DataChanged { rollout, release: new, migration, snapshots }
+        }
+        (FindingKind::MigrationBrokeBoth, Some(migration)) => {
+            Cause::MigrationBrokeBoth { rollout, migration, snapshots: snapshots(case, watch)? }
+        }
+        (
+            FindingKind::MigrationBrokeOld | FindingKind::MovedForward | FindingKind::OldIsWorse,
+            Some(migration),
+        ) => Cause::MigrationBrokeOld { migration, old },
+        (FindingKind::OldIsWorse | FindingKind::Untested(Obstacle::OldDidWorse), _)
+            if case.deployment.rollout.is_none() =>
+        {
+            Cause::OldIsWorse { old, new }
+        }
+        (FindingKind::Elsewhere, _) => Cause::OutageElsewhere(new),
+        (FindingKind::FailuresEnded, _) => Cause::OutageEnded,
+        // A release that fails its first users is suspect, however long after its deploy they come.
+        (FindingKind::Untested(obstacle), _)
+            if !obstacle.is_cause()
+                && *obstacle != Obstacle::WithdrawalsUsed
+                && watch.probation_until.is_some()
+                && case.rollout.is_none() =>
+        {
+            against(case, &new, Suspicion::BeganAtSwitch)?
+        }
+        _ => return Ok(None),
+    }))
+}
+
+/// The snapshots that were taken before the watched rollout.
+fn snapshots<T: ReadTables>(
+    case: &Case<'_, T>,
+    watch: &Watch,
+) -> Result<Vec<(VolumeName, u64)>, TablesError> {
+    let Some(rollout) = case.tables.get::<RolloutHead>(&key(watch.rollout.0))? else {
+        return Ok(Vec::new());
+    };
+    let mut named = Vec::new();
+    for (volume, number) in snapshots_before(case.tables, &rollout)? {
+        if let Some(volume) = Volume::load(case.tables, &volume)? {
+            named.push((volume.name(case.tables)?, number));
+        }
+    }
+    Ok(named)
 }

@@ -58,7 +58,13 @@ fn measure(world: &mut World, seconds: u64, errors: u64) {
     (0..100).for_each(|at| totals.record(Outcome { failed: at < errors, latency_us: None }));
     let mut recent = RecentTotals::default();
     let release = Some(name("shop@2"));
-    recent.add(&RecentTraffic { service: name("shop/production/web"), release, totals });
+    recent.add(&RecentTraffic {
+        timeline: Default::default(),
+        has_many_sources: false,
+        service: name("shop/production/web"),
+        release,
+        totals,
+    });
     let change = failing_change(&world.tables, &world.deployment(), &recent, world.now).unwrap();
     change.into_iter().for_each(|change| drop(world.ok(change)));
 }

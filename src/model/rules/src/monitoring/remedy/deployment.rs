@@ -66,7 +66,7 @@ pub fn for_health<T: ReadTables>(
             return Ok(remedies);
         }
         if !remedies.is_empty() && !has_outage {
-            return Ok(joined(remedies, for_broken_data(tables, deployment, health)?));
+            return Ok(joined(for_broken_data(tables, deployment, health)?, remedies));
         }
         // A fix would wait for the same approval or freeze, so those come before it.
         return Ok(before_fix(for_running(tables, deployment, health)?, remedies));
@@ -106,14 +106,14 @@ pub fn for_cause<T: ReadTables>(
     }
 }
 
-/// Ending a rollout does not undo its migration, so the remedies for that follow the rollout's.
+/// Ending a rollout does not undo its migration, so the remedies for that come first.
 fn for_broken_data<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     health: &DeploymentHealth,
 ) -> Result<Vec<Remedy>, TablesError> {
     match Diagnosis::of(tables, deployment, health)?.causes.first() {
-        Some(cause @ Cause::MigrationBrokeBoth { .. }) => {
+        Some(cause @ (Cause::MigrationBrokeBoth { .. } | Cause::DataChanged { .. })) => {
             running::for_change(tables, deployment, cause)
         }
         _ => Ok(Vec::new()),

@@ -250,9 +250,7 @@ pub(super) fn for_releases<T: ReadTables>(
     causes: &[Cause],
 ) -> Result<Vec<Remedy>, TablesError> {
     let is_idle = deployment.running_rollout().is_none();
-    let needs_decision =
-        |cause: &&Cause| matches!(cause, Cause::WithdrawalHeld(_) | Cause::SlowStart { .. });
-    if let Some(cause) = causes.iter().find(needs_decision) {
+    if let Some(cause) = causes.iter().find(|cause| matches!(cause, Cause::SlowStart { .. })) {
         return for_change(tables, deployment, cause);
     }
     if is_idle && deployment.quarantine_of_stable().is_some() {
@@ -286,15 +284,16 @@ pub(super) fn for_change<T: ReadTables>(
     let fix = Remedy::from(Step::PushFix);
 
     Ok(match cause.clone() {
+        // The watch has measured that, and has ended the quarantine.
+        Cause::RollbackMadeWorse(left) if !deployment.is_quarantined(&left) => {
+            let release = Some(left);
+            vec![Remedy::Deploy { deployment: id, release, consent: Default::default() }, fix]
+        }
         Cause::Release { .. } | Cause::RollbackMadeWorse(_) => go_back(tables, deployment)?,
         Cause::SlowStart { rollout, is_reversible: true, .. } => vec![Remedy::Abort(rollout), logs],
         Cause::SlowStart { .. } => vec![logs],
         Cause::OldReleaseFails { rollout, .. } => vec![Remedy::SkipBakes(rollout)],
         Cause::Flag(flag) => vec![Remedy::UndoFlag { deployment: id, flag }],
-        Cause::WithdrawalHeld(rollout) => vec![
-            Remedy::RollBack { deployment: id, to: None },
-            Remedy::Promote { rollout, force: false },
-        ],
         Cause::BothReleasesFail | Cause::OutageElsewhere(_) => {
             vec![Step::FindSharedCause.into(), logs]
         }
@@ -306,6 +305,11 @@ pub(super) fn for_change<T: ReadTables>(
         Cause::MigrationBrokeBoth { rollout, snapshots, .. } => {
             let restore = |(volume, _)| DataRemedy::RestoreBefore { volume, rollout }.into();
             snapshots.into_iter().map(restore).chain([fix, logs]).collect()
+        }
+        // The data is not known to be harmed, so a restore comes last.
+        Cause::DataChanged { rollout, snapshots, .. } => {
+            let restore = |(volume, _)| DataRemedy::RestoreBefore { volume, rollout }.into();
+            [logs, fix].into_iter().chain(snapshots.into_iter().map(restore)).collect()
         }
         Cause::JobFails { run, worked_on: Some(_), .. } => {
             joined(vec![Look::Task(run).into(), fix], go_back(tables, deployment)?)

@@ -13,7 +13,9 @@ pub(super) fn may_be_symptom(wait: &WaitReason) -> bool {
             | WaitReason::RegionUnhealthy { .. }
             | WaitReason::Task { target: None, .. }
             | WaitReason::Paused {
-                reason: PauseReason::Suspect(_) | PauseReason::Irreversible(_),
+                reason: PauseReason::Suspect(_)
+                    | PauseReason::Irreversible(_)
+                    | PauseReason::NoWayBack(_),
                 ..
             }
     )
@@ -45,6 +47,7 @@ pub(super) fn remedies(rollout: &Rollout, wait: &WaitReason) -> Vec<Remedy> {
         | WaitReason::Task { .. }
         | WaitReason::Convergence { .. }
         | WaitReason::Stall { .. }
+        | WaitReason::Withdrawal
         | WaitReason::Bake { .. }
         | WaitReason::Checks { .. }
         | WaitReason::Availability { .. }
@@ -66,10 +69,6 @@ fn for_block(rollout: &Rollout, reason: &BlockReason) -> Vec<Remedy> {
             vec![Remedy::Abort(id)]
         }
         BlockReason::Approval { .. } => vec![Remedy::Approve(id), Remedy::Abort(id)],
-        BlockReason::Recheck { rollout: watched, is_held: true } => vec![
-            Remedy::RollBack { deployment: rollout.deployment_id(), to: None },
-            Remedy::Promote { rollout: *watched, force: false },
-        ],
         // These end by themselves, or have the remedies of what they wait for.
         _ => Vec::new(),
     }
@@ -109,6 +108,8 @@ fn for_pause(rollout: &Rollout, reason: &PauseReason) -> Vec<Remedy> {
         PauseReason::Inconclusive(_) | PauseReason::Suspect(_) => {
             vec![abort, resume, promote(false)]
         }
+        // An abort would send users to a release that is known to fail.
+        PauseReason::NoWayBack(_) => vec![promote(false), resume, abort],
         // A promotion cannot exceed `max_unavailable`.
         PauseReason::RolledBackIn(_)
         | PauseReason::Irreversible(Evidence::UnavailabilityExhausted { .. }) => {

@@ -2,6 +2,7 @@
 //! services, and those of other pipelines that allow it. No name leaves its environment.
 
 pub(crate) mod callable;
+mod callees;
 mod gateways;
 mod participant;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use swell_wire::names::{DeploymentNames, Destination};
 
 pub use self::{
     callable::{exposures, is_retired},
+    callees::callees,
     gateways::Gateways,
     participant::Participant,
 };

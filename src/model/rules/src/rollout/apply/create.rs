@@ -95,6 +95,12 @@ pub(crate) fn create<T: Tables>(
         clearance = *context.rollout_head(deploy)?.clearance;
         clearance.rotated_secrets.clear();
     }
+    if let StartReason::Cleared(earlier) = request.reason {
+        // These are the bytes that were approved.
+        let earlier = context.rollout_head(earlier)?.clearance;
+        clearance.approvals = earlier.approvals;
+        clearance.promotion = earlier.promotion;
+    }
     clearance.allows_data_loss = request.allows_data_loss;
     if request.purpose == Purpose::Deploy && !request.allows_data_loss {
         data_at_risk::check_deploy(context.tables, &deployment, &release)?;

@@ -6,6 +6,7 @@ use swell_records::{
     rollout::{
         BlockReason, Disturbance, EndReason, Evidence, FailureCause, PauseReason, QueryResult,
         RollbackReason, Verdict,
+        finding::{self, FindingKind, Obstacle, Rates},
         processes::{ProcessEvidence, ProcessSymptom},
     },
 };
@@ -98,6 +99,7 @@ impl EventReason for Evidence {
                     .data(DataKey::Service, &fuse.service)
                     .data(DataKey::Gateway, &fuse.gateway);
             }
+            Evidence::Watch(finding) => finding.describe(event),
             Evidence::Process(evidence) => evidence.describe(event),
             Evidence::Maintenance => {
                 event.data(DataKey::Reason, "maintenance");
@@ -146,6 +148,27 @@ impl EventReason for Disturbance {
             Disturbance::Flood { service } => {
                 event.data(DataKey::Service, service);
             }
+        }
+    }
+}
+
+impl EventReason for finding::Finding {
+    fn describe(&self, event: &mut Draft) {
+        let Rates { old, new } = self.rates;
+        let shown = if new.errors > 0 || old.requests == 0 { new } else { old };
+        event
+            .data(DataKey::Reason, self.kind.name())
+            .data(DataKey::Requests, shown.requests)
+            .data(DataKey::Failed, shown.errors);
+        if let FindingKind::Untested(Obstacle::Accessory(accessory)) = &self.kind {
+            event.data(DataKey::Service, accessory);
+        }
+        if let Some(migration) = &self.migration {
+            event.data(DataKey::Task, &migration.name);
+        }
+        if !self.snapshots.is_empty() {
+            let each = self.snapshots.iter().map(|(of, number)| format!("{number} of {of}"));
+            event.data(DataKey::Snapshot, Vec::from_iter(each).join(", "));
         }
     }
 }
@@ -213,8 +236,8 @@ impl EventReason for BlockReason {
             BlockReason::Snapshot { .. } => event.data(DataKey::Reason, "snapshot"),
             BlockReason::Accessory { .. } => event.data(DataKey::Reason, "accessory"),
             BlockReason::Restart => event.data(DataKey::Reason, "restart"),
-            BlockReason::Recheck { rollout, .. } => {
-                event.data(DataKey::Reason, "recheck").data(DataKey::Rollout, rollout)
+            BlockReason::Withdrawal { rollout } => {
+                event.data(DataKey::Reason, "withdrawal").data(DataKey::Rollout, rollout)
             }
             BlockReason::Planning => event.data(DataKey::Reason, "planning"),
             BlockReason::Frozen(freeze) => {
@@ -236,6 +259,10 @@ impl EventReason for PauseReason {
             PauseReason::Irreversible(evidence) => {
                 evidence.describe(event);
                 event.data(DataKey::Reason, "irreversible");
+            }
+            PauseReason::NoWayBack(evidence) => {
+                evidence.describe(event);
+                event.data(DataKey::Verdict, "no-way-back");
             }
             PauseReason::Suspect(evidence) => {
                 evidence.describe(event);

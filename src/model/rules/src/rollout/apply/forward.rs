@@ -25,6 +25,7 @@ use swell_values::{
 use super::{
     backward,
     event_reason::EventReason,
+    interrupt::{interrupt, recall_workers},
     steps::{
         end, illegal, move_to, named_event, open, open_batch, open_head, pause, save, save_head,
     },
@@ -33,7 +34,9 @@ use super::{
 use crate::{
     authorization::policy::approvals_missing,
     context::Context,
-    rollout::{canary, regions::unhealthy_region, repeat::may_repeat},
+    rollout::{
+        canary, regions::unhealthy_region, repeat::may_repeat, way_back::is_worse_than_staying,
+    },
     workload::{availability, port_leases, task},
 };
 
@@ -252,6 +255,14 @@ fn act_on_verdict<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let wave = rollout.wave;
     let leads = gate == rollout.gate;
+    if matches!(verdict, Verdict::Fail | Verdict::Suspect)
+        && is_worse_than_staying(context.tables, &rollout, &evidence)?
+    {
+        rollout.paused = None;
+        pause(context, &mut rollout, PauseReason::NoWayBack(evidence));
+        return save(context, rollout);
+    }
+
     match verdict {
         Verdict::Pass | Verdict::Overridden if leads => pass(context, rollout),
         Verdict::Pass | Verdict::Overridden => {
@@ -268,6 +279,7 @@ fn act_on_verdict<T: Tables>(
         Verdict::Suspect if !rollout.settings.irreversible => {
             pause(context, &mut rollout, PauseReason::Suspect(evidence));
             traffic::shift(context, &rollout)?;
+            recall_workers(context, &rollout)?;
             save(context, rollout)
         }
         // A failed rollback has no earlier release to go back to. Its targets keep the assigned
@@ -315,7 +327,27 @@ fn repeat_step<T: Tables>(
         rollout.elapsed = Millis(0);
         return save(context, rollout);
     }
-    begin_step(context, rollout)
+    restart_step(context, rollout)
+}
+
+/// Begins the current step again. Targets that were given back to the old release must first be
+/// healthy on the new one.
+fn restart_step<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: Rollout,
+) -> Result<Subject, RuleError> {
+    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    let is_recalled = *deployment.in_place_of(&rollout.release) != rollout.release;
+    if !is_recalled && !rollout.is_interrupted() {
+        return begin_step(context, rollout);
+    }
+
+    if is_recalled && deployment.withdrawal().is_none() {
+        deployment.recall = None;
+        context.put_deployment(&mut deployment)?;
+    }
+    interrupt(context, &mut rollout)?;
+    save(context, rollout)
 }
 
 /// Rejects a passing verdict that no longer holds when it is applied, because targets may have
@@ -374,7 +406,7 @@ fn has_targets_to_change(rollout: &Rollout, tally: &WaveTally) -> bool {
 ///
 /// If failures paused an irreversible release in the middle of a wave, `force` accepts the failures
 /// and resumes the wave instead. If the rollout is waiting to enter an unhealthy region, `force`
-/// enters the region.
+/// enters the region. An interrupted bake is passed once its targets are healthy again.
 pub(crate) fn promote<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -383,6 +415,16 @@ pub(crate) fn promote<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let mut rollout = open(context, id, RefusedStep::Promote)?;
     check_promotable(context, &rollout)?;
+    let deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    let is_recalled = *deployment.in_place_of(&rollout.release) != rollout.release;
+    if is_recalled || rollout.is_interrupted() && !force {
+        named_event(context, &rollout, EventKind::RolloutResumed).why_given(why.as_ref());
+        let by = context.principal.clone();
+        rollout.clearance.promoted = Some(Statement { by, why, at: context.at });
+        rollout.paused = None;
+        return restart_step(context, rollout);
+    }
+
     let members = members(context.tables, &rollout.environment)?;
     if rollout.settings.checks_regions
         && let Some((region, _)) =
@@ -479,6 +521,7 @@ pub(crate) fn resume<T: Tables>(
         pause.reason,
         PauseReason::Suspect(_)
             | PauseReason::Inconclusive(_)
+            | PauseReason::NoWayBack(_)
             | PauseReason::Irreversible(Evidence::Task { .. })
     ) {
         return save_head(context, head);
@@ -487,7 +530,7 @@ pub(crate) fn resume<T: Tables>(
     let mut rollout = context.rollout(id)?;
     rollout.paused = None;
     rollout.clearance.repeats = None;
-    begin_step(context, rollout)
+    restart_step(context, rollout)
 }
 
 /// Continues after a step has passed: begins the next step or the next wave, or ends the rollout.
@@ -495,6 +538,9 @@ fn pass<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
 ) -> Result<Subject, RuleError> {
+    if rollout.is_interrupted() {
+        return begin_step(context, rollout);
+    }
     rollout.clearance.repeats = None;
     if !rollout.is_last_step() {
         rollout.step += 1;
@@ -544,8 +590,9 @@ fn begin_step<T: Tables>(
     rollout.elapsed = Millis(0);
     rollout.sets.interrupted.clear();
     rollout.clearance.shortened_bake = None;
+    let promoted = rollout.clearance.promoted.take();
     if rollout.gate == Gate::Bake
-        && let Some(skipped) = rollout.clearance.bakes_skipped.clone()
+        && let Some(skipped) = promoted.or(rollout.clearance.bakes_skipped.clone())
     {
         return skip_bake(context, rollout, skipped);
     }
@@ -557,7 +604,7 @@ fn begin_step<T: Tables>(
     save(context, rollout)
 }
 
-/// Passes the bake that has just begun, in the name of the person who skipped all bakes.
+/// Passes the bake that has just begun, in the name of the person who skipped it.
 fn skip_bake<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: Rollout,
@@ -586,6 +633,9 @@ pub(super) fn next_round<T: Tables>(
         split.rounds += 1;
         context.put_deployment(&mut deployment)?;
     } else {
+        if rollout.paused.is_none() && deployment.recall.take().is_some() {
+            context.put_deployment(&mut deployment)?;
+        }
         let rollout = context.rollout(id)?;
         traffic::shift(context, &rollout)?;
     }

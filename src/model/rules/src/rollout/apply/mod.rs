@@ -10,6 +10,7 @@ mod event_reason;
 mod findings;
 mod forward;
 pub(crate) mod hold;
+mod interrupt;
 pub(crate) mod passwords;
 mod progress;
 pub(crate) mod reconfigure;
@@ -135,8 +136,8 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::RecordNewErrors { rollout, errors } => {
             findings::record_new_errors(context, *rollout, *errors)
         }
-        RolloutAction::Watch { rollout, round, step } => {
-            watch::apply(context, *rollout, *round, step)
+        RolloutAction::Watch { rollout, after, step } => {
+            watch::apply(context, *rollout, *after, step)
         }
         RolloutAction::RefitBake { rollout, has_traffic } => {
             bakes::refit(context, *rollout, *has_traffic)

@@ -154,14 +154,7 @@ pub(super) fn start<T: Tables>(
 
     cache_trust::admit(context.tables, &environment, &release)?;
     restart::supersede(context, &mut deployment)?;
-    traffic::start(
-        context,
-        &mut deployment,
-        &rollout,
-        &release,
-        secret,
-        recent.map(|minute| minute.serving).unwrap_or_default(),
-    )?;
+    traffic::start(context, &mut deployment, &rollout, &release, secret, recent)?;
     detachment::attach::rollout_starts(context, &mut deployment)?;
     rollout.blocked = None;
     rollout.started_at = Some(context.at);
@@ -203,7 +196,7 @@ fn check_unblocked(rollout: &Rollout, reason: Option<BlockReason>) -> Result<(),
         // protection became stricter.
         Some(
             BlockReason::Restart
-            | BlockReason::Recheck { .. }
+            | BlockReason::Withdrawal { .. }
             | BlockReason::Accessory { .. }
             | BlockReason::Transfer(_)
             | BlockReason::Snapshot { .. }

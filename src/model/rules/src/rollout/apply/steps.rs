@@ -210,6 +210,9 @@ pub(super) fn end<T: Tables>(
     deployment.rollout = deployment.rollout.filter(|id| *id != rollout.id);
     deployment.next = deployment.next.filter(|id| *id != rollout.id);
     deployment.rollback = deployment.rollback.filter(|id| *id != rollout.id);
+    if deployment.running_rollout().is_none() && deployment.withdrawal().is_none() {
+        deployment.recall = None;
+    }
     let past = PastRollout {
         release: rollout.release.clone(),
         rollout: rollout.id,

@@ -6,14 +6,18 @@ use swell_analysis::{Shares, Weight};
 use swell_pipeline_file::AnalysisMode;
 use swell_records::{
     event::{DataKey, EventKind},
-    failing_requests::{FailingRequests, FailureRate},
+    failing_requests::{FailingRequests, LastMinute},
     fleet::{lost_of, members},
     gate::Gate,
     rejection::RuleError,
     release::Release,
     rollout::{
-        Deployment, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase, Trial,
-        split::splittable, watch::Watch,
+        Deployment, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase,
+        StartReason, Trial, Unsplit,
+        finding::{FindingKind, Rates},
+        split::splittable,
+        state::BakeFit,
+        watch::{PROBATION_MAX, WITHDRAWALS_MAX, Watch, WatchPhase},
     },
     tables::Tables,
 };
@@ -36,7 +40,7 @@ use crate::{
 const WARM_UP_SHARE: u64 = 5;
 const WARM_UP_MAX: Millis = Millis::from_secs(30);
 
-/// The least warm time that is left after a recheck. It is enough for another one to begin.
+/// The least warm time that is left after a withdrawal. It is enough for another one to begin.
 const WARM_EXTENSION: Millis = Millis::from_secs(120);
 
 /// Sets up the split for a rollout that starts. A deploy begins at weight 0, and stops the warm
@@ -47,14 +51,17 @@ pub(super) fn start<T: Tables>(
     rollout: &RolloutHead,
     release: &Release,
     secret: Digest,
-    usual: FailureRate,
+    recent: Option<LastMinute>,
 ) -> Result<(), RuleError> {
     let before = deployment.split.take();
     if rollout.purpose == Purpose::Rollback {
         deployment.split = before
             .filter(|split| split.phase == SplitPhase::Withdrawn && split.new != rollout.release);
+        deployment.recall.take_if(|recall| recall.new == rollout.release);
+        watch_rollback(deployment, rollout);
     } else {
-        deployment.watch = None;
+        deployment.recall = None;
+        deployment.watch = watch_of_deploy(rollout, recent, context.at).map(Box::new);
     }
 
     if rollout.settings.unsplit.is_some() {
@@ -76,19 +83,57 @@ pub(super) fn start<T: Tables>(
         rounds: 0,
         phase: SplitPhase::Trial(Trial::default()),
     });
-    deployment.watch = Some(Box::new(Watch {
-        rollout: rollout.id,
-        old: old.clone(),
-        new: rollout.release.clone(),
-        usual,
-        switched_at: None,
-        task: None,
-        rechecks: 0,
-        last_recheck: None,
-        outcome: None,
-        concluded_at: None,
-    }));
     Ok(())
+}
+
+/// The watch over a deploy that begins `now`. None if there are no requests or no earlier release.
+fn watch_of_deploy(
+    rollout: &RolloutHead,
+    recent: Option<LastMinute>,
+    now: Timestamp,
+) -> Option<Watch> {
+    let has_both = matches!(
+        rollout.settings.unsplit,
+        None | Some(Unsplit::InPlace | Unsplit::Rolling | Unsplit::OldRelease)
+    );
+    if !has_both || rollout.pipeline.is_accessory() {
+        return None;
+    }
+
+    let mut watch = Watch::new(rollout.id, rollout.stable.clone()?, rollout.release.clone());
+    watch.probation_until = Some(now.plus(PROBATION_MAX));
+    if let Some(recent) = recent {
+        watch.usual = recent.serving;
+        watch.usual_of_callees = recent.callees;
+    }
+    if rollout.settings.fit == Some(BakeFit::Outage) {
+        watch.old_is_worse = Some(Rates { old: watch.usual, ..Rates::default() });
+    }
+    // The release has had its test, so that users cannot swing back and forth.
+    if matches!(rollout.start_reason, StartReason::Cleared(_)) {
+        watch.withdrawals = WITHDRAWALS_MAX;
+    }
+    Some(watch)
+}
+
+/// Turns the watch to the rollback that begins. It keeps what it knows of the same two releases.
+fn watch_rollback(deployment: &mut Deployment, rollback: &RolloutHead) {
+    let known = deployment.watch.take().filter(|watch| watch.old == rollback.release);
+    let left = rollback.stable.clone().filter(|stable| *stable != rollback.release);
+    let fresh = left.map(|left| Box::new(Watch::new(rollback.id, rollback.release.clone(), left)));
+    deployment.watch = known.or(fresh).filter(|watch| !watch.new.pipeline.is_accessory());
+    note_going_back(deployment);
+}
+
+fn note_going_back(deployment: &mut Deployment) {
+    let Some(watch) = &mut deployment.watch else { return };
+    if !matches!(watch.phase, WatchPhase::WentBack { .. }) {
+        watch.phase = WatchPhase::WentBack { tested: None };
+        watch.steps += 1;
+        watch.finding.take_if(|finding| finding.migration.is_none());
+    }
+    watch.probation_until = None;
+    watch.cold_split = None;
 }
 
 fn has_fuse(rollout: &RolloutHead) -> bool {
@@ -96,7 +141,8 @@ fn has_fuse(rollout: &RolloutHead) -> bool {
 }
 
 /// Gives the new release the share of traffic that the current step sets, and begins a round of
-/// analysis if the step has one. A suspect release gets no traffic.
+/// analysis if the step has one. A suspect release gets no traffic, and neither does one
+/// whose bake is interrupted.
 pub(super) fn shift<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &Rollout,
@@ -111,9 +157,9 @@ pub(super) fn shift<T: Tables>(
     };
     let mut trial = Trial::default();
 
-    if !matches!(rollout.paused.as_ref().map(|pause| &pause.reason), Some(PauseReason::Suspect(_)))
-    {
-        trial = trial_of(rollout, &present(context, rollout)?, Weight::ALL);
+    let pause = rollout.paused.as_ref().map(|pause| &pause.reason);
+    if !matches!(pause, Some(PauseReason::Suspect(_))) && !rollout.is_interrupted() {
+        trial = trial_of(rollout, &present(context, rollout)?);
         if rollout.pending.contains(&Gate::Analysis) {
             let warm_up = Millis(rollout.settings.bake.0 / WARM_UP_SHARE).min(WARM_UP_MAX);
             trial.round = Some(begin_round(split, rollout, region_of(rollout), warm_up));
@@ -127,36 +173,35 @@ pub(super) fn shift<T: Tables>(
     context.put_deployment(&mut deployment)
 }
 
-/// Limits the new release to `most` of the users for a recheck, or lifts the limit with
-/// [`Weight::ALL`]. Returns the number of the round that begins.
-pub(super) fn limit<T: Tables>(
-    context: &mut Context<'_, T>,
-    deployment: &mut Deployment,
-    head: &RolloutHead,
-    most: Weight,
-) -> Result<u32, RuleError> {
-    let Some(split) = &mut deployment.split else { return Ok(0) };
-    let mut round = begin_round(split, head, None, Millis(0));
+/// Takes all users off the new release for a withdrawal.
+pub(super) fn suspend<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
+    let Some(split) = &mut deployment.split else { return };
     let phase = match split.phase {
-        SplitPhase::Withdrawn => SplitPhase::Withdrawn,
-        SplitPhase::Trial(_) => {
-            let rollout = context.rollout(head.id)?;
-            round.region = region_of(&rollout);
-            let trial = trial_of(&rollout, &present(context, head)?, most);
-            SplitPhase::Trial(Trial { round: Some(round), ..trial })
-        }
-        SplitPhase::Recheck { until, .. } if most == Weight::ALL => SplitPhase::Complete { until },
-        SplitPhase::Complete { until } | SplitPhase::Recheck { until, .. } => {
-            let overall = Shares { weight: most, paired: Weight::ALL };
-            let trial = Trial { overall, round: Some(round), ..Trial::default() };
-            SplitPhase::Recheck { trial, until }
-        }
+        SplitPhase::Trial(_) => SplitPhase::Trial(Trial::default()),
+        SplitPhase::Complete { until } => SplitPhase::Suspended { trial: Trial::default(), until },
+        SplitPhase::Suspended { .. } | SplitPhase::Withdrawn => return,
     };
+    enter(context, split, split.rollout, phase);
+}
 
-    // A surge would blow the fuse, because the old release has less of the load.
-    split.has_fuse = most == Weight::ALL && has_fuse(head);
-    enter(context, split, head.id, phase);
-    Ok(split.rounds)
+/// Gives all users back to a stable release that was withdrawn.
+pub(super) fn end_suspension<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
+    if let Some(split) = &mut deployment.split
+        && let SplitPhase::Suspended { until, .. } = split.phase
+    {
+        enter(context, split, split.rollout, SplitPhase::Complete { until });
+        extend_warm_time(deployment, context.at);
+    }
+}
+
+/// Ends a withdrawal without a conclusion, because something else decides about the users.
+fn abandon_withdrawal(deployment: &mut Deployment) {
+    if let Some(watch) = &mut deployment.watch
+        && let WatchPhase::Withdrawn(_) = watch.phase
+    {
+        watch.phase = WatchPhase::Watching;
+        watch.steps += 1;
+    }
 }
 
 /// Keeps a warm release for at least [`WARM_EXTENSION`] from `now`.
@@ -189,10 +234,23 @@ fn present<T: Tables>(
     Ok(&members - lost_of(context.tables, &members)?)
 }
 
-/// Opens the watch, because the new release has all users.
+/// Tells the watch that the new release has all users, so that it no longer sees the old one.
 fn note_switch(deployment: &mut Deployment, now: Timestamp) {
-    if let Some(watch) = &mut deployment.watch {
-        watch.switched_at.get_or_insert(now);
+    let Some(watch) = &mut deployment.watch else { return };
+    if watch.switched_at.is_some() {
+        return;
+    }
+    watch.switched_at = Some(now);
+    // What a migration has broken stays broken. An old release that was only overloaded may be
+    // tried again.
+    match watch.lasting_finding() {
+        Some(finding) if finding.kind == FindingKind::MigrationBrokeOld => {
+            watch.old_is_worse = Some(finding.rates);
+        }
+        Some(finding) if finding.kind == FindingKind::OldIsWorse && finding.migration.is_none() => {
+            watch.old_is_worse = None;
+        }
+        _ => {}
     }
 }
 
@@ -203,6 +261,9 @@ pub(super) fn complete<T: Tables>(
     deployment: &mut Deployment,
     rollout: &RolloutHead,
 ) -> Result<(), RuleError> {
+    if rollout.purpose == Purpose::Deploy {
+        note_switch(deployment, context.at);
+    }
     let is_held = deployment.rollback.is_some();
     let holds_old_password = !old_password_targets(context.tables, deployment)?.is_empty();
     let Some(split) =
@@ -213,8 +274,9 @@ pub(super) fn complete<T: Tables>(
     let keep_warm =
         context.release(&rollout.release)?.file.deploy_to(&rollout.environment).keep_warm;
     enter(context, split, rollout.id, SplitPhase::Complete { until: context.at.plus(keep_warm) });
-    deployment.split.take_if(|_| keep_warm == Millis(0) || holds_old_password);
-    note_switch(deployment, context.at);
+    if keep_warm == Millis(0) || holds_old_password {
+        put_split_away(deployment);
+    }
     Ok(())
 }
 
@@ -227,6 +289,14 @@ pub(super) fn withdraw<T: Tables>(
     if let Some(split) = deployment.split.as_mut().filter(|split| split.rollout == rollout.id) {
         enter(context, split, rollout.id, SplitPhase::Withdrawn);
     }
+    let is_watched = deployment.watch.as_ref().is_some_and(|watch| watch.rollout == rollout.id);
+    if rollout.purpose == Purpose::Rollback && rollout.started_at.is_some() {
+        deployment.watch = None;
+        deployment.recall = None;
+    } else if is_watched {
+        note_going_back(deployment);
+    }
+
     // A rollback that took the traffic from the stable release gives it back, unless another
     // rollback is also leaving that release.
     let is_only_rollback = rollout.purpose == Purpose::Rollback
@@ -246,9 +316,10 @@ pub(super) fn roll_back<T: Tables>(
     deployment: &mut Deployment,
     rollback: &RolloutHead,
 ) -> Result<(), RuleError> {
+    abandon_withdrawal(deployment);
     let Some(split) = &deployment.split else { return Ok(()) };
     let phase = match split.phase {
-        SplitPhase::Complete { until } | SplitPhase::Recheck { until, .. }
+        SplitPhase::Complete { until } | SplitPhase::Suspended { until, .. }
             if split.old != rollback.release || !is_warm_enough(context.tables, deployment)? =>
         {
             SplitPhase::Complete { until }
@@ -261,27 +332,39 @@ pub(super) fn roll_back<T: Tables>(
     Ok(())
 }
 
+/// Ends the split, and keeps it for a withdrawal during the probation.
+fn put_split_away(deployment: &mut Deployment) {
+    let split = deployment.split.take();
+    if let Some(watch) = &mut deployment.watch {
+        let may_withdraw =
+            watch.probation_until.is_some() || matches!(watch.phase, WatchPhase::Returned(_));
+        let split = split.filter(|split| may_withdraw && split.rollout == watch.rollout);
+        watch.cold_split = split.map(Box::new);
+    }
+}
+
 /// Stops the warm release of `deployment`, if there is one.
 pub(super) fn end_warm_time<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
-    if let Some(split) = deployment.split.take_if(|split| split.warm_until().is_some()) {
+    if let Some(split) = deployment.split.as_ref().filter(|split| split.warm_until().is_some()) {
         let event = context.event(
             Subject::Environment(deployment.environment.clone()),
             EventKind::EnvironmentWarmTimeEnded,
         );
         event.data(DataKey::Pipeline, &deployment.pipeline).data(DataKey::Release, &split.old);
+        put_split_away(deployment);
     }
 }
 
-/// Stops the old release of a deploy that has ended, even if a recheck has users on it.
+/// Stops the old release of a deploy that has ended, even if a withdrawal has users on it.
 pub(super) fn drop_old_release<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
 ) {
-    if let Some(split) = &mut deployment.split
-        && let SplitPhase::Recheck { until, .. } = split.phase
-    {
-        enter(context, split, split.rollout, SplitPhase::Complete { until });
+    if deployment.rollout.is_none() {
+        abandon_withdrawal(deployment);
+        deployment.recall = None;
     }
+    end_suspension(context, deployment);
     end_warm_time(context, deployment);
 }
 
@@ -350,11 +433,11 @@ fn enter<T: Tables>(
 }
 
 /// The traffic shares for the current step of `rollout`, without a round of analysis. `present`
-/// holds the environment's members that are not lost, and `most` limits the step's share.
+/// holds the environment's members that are not lost.
 ///
 /// The new release gets all traffic in regions that have passed, and none in later regions. No
 /// weight exceeds the share of targets that are healthy on the new release.
-pub(crate) fn trial_of(rollout: &Rollout, present: &RoaringBitmap, most: Weight) -> Trial {
+fn trial_of(rollout: &Rollout, present: &RoaringBitmap) -> Trial {
     let mut trial = Trial::default();
     let mut first_wave = 0;
     let mut weighted = 0;
@@ -364,7 +447,7 @@ pub(crate) fn trial_of(rollout: &Rollout, present: &RoaringBitmap, most: Weight)
         let planned = match rollout.wave as usize {
             wave if wave < first_wave => Weight::ZERO,
             wave if wave >= first_wave + waves.len() => Weight::ALL,
-            _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight.min(most)),
+            _ => rollout.present_step().map_or(Weight::ZERO, |step| step.weight),
         };
         first_wave += waves.len();
 

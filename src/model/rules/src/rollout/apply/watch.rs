@@ -1,18 +1,16 @@
 //! Takes the steps of the watch. Whoever proposes them, users move back at most twice, and never
 //! past an obstacle.
 
-use swell_analysis::Weight;
 use swell_records::{
     event::{DataKey, EventKind},
     failing_requests::FailureRate,
     gate::Gate,
     rejection::{RefusedStep, RuleError},
     rollout::{
-        Deployment, Evidence, PauseReason, Purpose, RolloutHead, StartReason, TrafficEvidence,
-        Verdict, deployments_of,
-        watch::{
-            HoldCause, Obstacle, Recheck, RecheckStage, ReturnCause, Watch, WatchOutcome, WatchStep,
-        },
+        Deployment, Evidence, PauseReason, Purpose, RolloutHead, StartReason, Verdict,
+        deployments_of,
+        finding::{Finding, FindingKind, Obstacle, Rates},
+        watch::{Depth, Trigger, WITHDRAWALS_MAX, Watch, WatchPhase, WatchStep, Withdrawal},
     },
     tables::Tables,
 };
@@ -22,55 +20,57 @@ use super::{
     create::{Request, create},
     event_reason::EventReason as _,
     forward::{GatePosition, record_verdict},
-    steps::{illegal, named_event, pause, save_head},
+    hold,
+    interrupt::{interrupt, recall},
+    steps::{clear_quarantine, illegal, named_event, pause, save_head},
     traffic,
 };
 use crate::{
     context::Context,
-    rollout::watch::obstacle,
-    workload::precedence::{self, Activity},
+    rollout::watch::{compare::is_old_worse, obstacle::Case},
 };
 
-/// Takes a step that was decided during the split's round number `round`.
+/// Takes a step that was decided when the watch had taken `after` steps.
 pub(super) fn apply<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
-    round: u32,
+    after: u32,
     step: &WatchStep,
 ) -> Result<Subject, RuleError> {
     let rollout = context.rollout_head(id)?;
     let refusal = illegal(&rollout, RefusedStep::WatchAnother);
     let Some(mut watched) = Watched::load(context, rollout)? else { return Err(refusal) };
-    let is_current = watched.deployment.split.as_ref().is_some_and(|split| split.rounds == round);
-    if !is_current || !watched.allows(context, step)? {
+    if watched.watch.steps != after || !watched.allows(context, step)? {
         return Err(refusal);
     }
 
-    match (step.clone(), watched.deployment.recheck().cloned()) {
-        (WatchStep::Begin(rate), None) => watched.begin(context, rate)?,
-        (WatchStep::Widen(under_load), Some(recheck)) if !recheck.stage.is_at_half() => {
-            let stage = RecheckStage::Half;
-            watched.measure(context, Recheck { stage, under_load, ..recheck })?;
+    // Keeping the old release warm changes nothing that the leader has measured.
+    watched.watch.steps += u32::from(*step != WatchStep::KeepWarm);
+    match (step.clone(), watched.watch.phase) {
+        (WatchStep::Withdraw(withdrawal), _) => watched.withdraw(context, withdrawal)?,
+        (WatchStep::Deepen, WatchPhase::Withdrawn(withdrawal)) => {
+            let depth = Depth::Instances;
+            watched.watch.phase = WatchPhase::Withdrawn(Withdrawal { depth, ..withdrawal });
+            recall(context, &mut watched.deployment, &watched.rollout)?;
+            watched.store(context)?;
         }
-        (WatchStep::Relieve, Some(mut recheck)) if recheck.may_relieve() => {
-            recheck.stage = RecheckStage::Relief;
-            recheck.relief_rounds += 1;
-            recheck.worse_before = None;
-            watched.measure(context, recheck)?;
+        (WatchStep::Return(finding), WatchPhase::Withdrawn(withdrawal)) => {
+            watched.end_withdrawal(context)?;
+            if finding.kind == FindingKind::FailuresEnded {
+                watched.watch.phase = WatchPhase::Returned(withdrawal);
+            }
+            watched.conclude(context, EventKind::RolloutWithdrawalEnded, finding)?;
         }
-        (WatchStep::Repeat(worse_before), Some(recheck)) if recheck.stage.is_at_half() => {
-            watched.measure(context, Recheck { worse_before, ..recheck })?;
+        (WatchStep::Note(finding), _) => {
+            watched.conclude(context, EventKind::RolloutWatchAlerted, finding)?;
         }
-        (WatchStep::Hold(cause, evidence), Some(recheck))
-            if recheck.stage == RecheckStage::Half =>
-        {
-            watched.hold(context, recheck, cause, evidence)?;
+        (WatchStep::Recover, _) => watched.recover(context)?,
+        (WatchStep::RollBack(evidence), _) => watched.roll_back(context, evidence, None)?,
+        (WatchStep::GoBack(trigger), _) => watched.go_back(context, trigger)?,
+        (WatchStep::GoForward(old), WatchPhase::WentBack { tested: Some(trigger) }) => {
+            watched.go_forward(context, Rates { old, new: trigger.requests.into() })?;
         }
-        (WatchStep::Return(cause, evidence), Some(_)) => {
-            watched.acquit(context, cause, evidence)?
-        }
-        (WatchStep::Alert(obstacle), _) => watched.alert(context, obstacle)?,
-        (WatchStep::RollBack(evidence), _) => watched.roll_back(context, evidence)?,
+        (WatchStep::Finish, _) => watched.finish(context)?,
         (WatchStep::KeepWarm, _) => {
             traffic::extend_warm_time(&mut watched.deployment, context.at);
             watched.store(context)?;
@@ -80,7 +80,7 @@ pub(super) fn apply<T: Tables>(
     Ok(Subject::Rollout(id))
 }
 
-/// Applies a person's promotion to the watch. It ends a recheck in favor of the new release, and
+/// Applies a person's promotion to the watch. It ends a withdrawal in favor of the new release, and
 /// accepts the failures that have paused a rollout. Returns whether nothing is left to promote.
 pub(super) fn promote<T: Tables>(
     context: &mut Context<'_, T>,
@@ -88,21 +88,27 @@ pub(super) fn promote<T: Tables>(
     why: Option<&String>,
 ) -> Result<bool, RuleError> {
     let rollout = context.rollout_head(id)?;
-    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
-    let pause = rollout.paused.as_ref().map(|pause| &pause.reason);
-    if let Some(PauseReason::Suspect(Evidence::Traffic(accepted))) = pause
-        && let Some(watch) = &mut deployment.watch
-    {
-        watch.usual = accepted.assessment.new.into();
-        context.put_deployment(&mut deployment)?;
+    let Some(mut watched) = Watched::load(context, rollout)? else { return Ok(false) };
+    let pause = watched.rollout.paused.as_ref().map(|pause| &pause.reason);
+    if let Some(PauseReason::Suspect(Evidence::Traffic(accepted))) = pause {
+        watched.watch.usual = accepted.assessment.new.into();
+        watched.store(context)?;
     }
-
-    if deployment.recheck().is_none() {
+    if watched.deployment.withdrawal().is_none() {
         return Ok(false);
     }
-    let Some(mut watched) = Watched::load(context, rollout)? else { return Ok(false) };
+
     named_event(context, &watched.rollout, EventKind::RolloutReleaseKept).why_given(why);
-    watched.conclude(context, WatchOutcome::Kept)?;
+    watched.watch.steps += 1;
+    watched.watch.phase = WatchPhase::Over;
+    watched.watch.probation_until = None;
+    watched.watch.finding = None;
+    // The promotion itself brings the targets of a running rollout back.
+    if watched.rollout.state.is_end() {
+        watched.deployment.recall = None;
+        traffic::end_suspension(context, &mut watched.deployment);
+    }
+    watched.store(context)?;
     Ok(watched.rollout.state.is_end())
 }
 
@@ -135,148 +141,203 @@ impl Watched {
         step: &WatchStep,
     ) -> Result<bool, RuleError> {
         let Self { rollout, deployment, watch } = self;
-        let tables = &*context.tables;
+        let case = Case { tables: &*context.tables, deployment, rollout, watch, now: context.at };
+        let has_release = (rollout.state.is_forward()
+            || deployment.stable.as_ref() == Some(&watch.new))
+            && !matches!(watch.phase, WatchPhase::WentBack { .. } | WatchPhase::Over);
         Ok(match step {
-            WatchStep::Begin(_) => {
-                // A rollout that is between two bakes, or suspect, measures nothing.
-                let trial = deployment.split.as_ref().and_then(|split| split.trial());
-                trial.is_none_or(|trial| trial.round.is_some())
-                    && precedence::allows(deployment, Activity::Recheck)
-                    && obstacle::to_recheck(tables, deployment, rollout, watch, context.at)?
-                        .is_none()
+            WatchStep::Withdraw(Withdrawal { depth, .. }) => {
+                case.is_ready_for_withdrawal()
+                    && case.to_withdrawal()?.is_none()
+                    && case.depth_of_withdrawal()?.is_some_and(|least| least <= *depth)
+                    && (*depth == Depth::Users || case.may_recall()?)
             }
-            WatchStep::Widen(_) | WatchStep::Relieve | WatchStep::RollBack(_) => {
-                obstacle::to_old_release(tables, deployment, rollout, watch)?.is_none()
+            WatchStep::Deepen => case.to_old_release()?.is_none() && case.may_recall()?,
+            WatchStep::RollBack(_) => has_release && case.to_old_release()?.is_none(),
+            WatchStep::GoBack(_) => has_release && case.to_going_back()?.is_none(),
+            WatchStep::GoForward(_) => deployment.running_rollout().is_none(),
+            WatchStep::Note(_) | WatchStep::Recover | WatchStep::Finish => {
+                deployment.withdrawal().is_none()
             }
-            _ => true,
+            WatchStep::Return(_) | WatchStep::KeepWarm => true,
         })
     }
 
-    fn begin<T: Tables>(
+    fn withdraw<T: Tables>(
         &mut self,
         context: &mut Context<'_, T>,
-        rate: FailureRate,
+        withdrawal: Withdrawal,
     ) -> Result<(), RuleError> {
-        let event = named_event(context, &self.rollout, EventKind::RolloutRecheckStarted);
-        event.data(DataKey::Requests, rate.requests).data(DataKey::Failed, rate.errors);
-        // The bake must not end before the recheck does.
-        if !self.rollout.state.is_end() && !self.rollout.pending.contains(&Gate::Analysis) {
-            self.rollout.pending.push(Gate::Analysis);
+        let rate = FailureRate::from(withdrawal.trigger.requests);
+        named_event(context, &self.rollout, EventKind::RolloutWithdrawn)
+            .data(DataKey::Reason, withdrawal.trigger.symptom.name())
+            .data(DataKey::Requests, rate.requests)
+            .data(DataKey::Failed, rate.errors);
+        self.watch.withdrawals += 1;
+        self.watch.phase = WatchPhase::Withdrawn(withdrawal);
+
+        if let Some(cold) = self.watch.cold_split.take() {
+            self.deployment.split.get_or_insert(*cold);
+        }
+        traffic::suspend(context, &mut self.deployment);
+        if withdrawal.depth == Depth::Instances {
+            recall(context, &mut self.deployment, &self.rollout)?;
+        }
+        if !self.rollout.state.is_end() {
+            interrupt(context, &mut self.rollout)?;
             save_head(context, self.rollout.clone())?;
         }
-
-        self.watch.rechecks += 1;
-        let recheck = Recheck {
-            round: 0,
-            stage: RecheckStage::Tenth,
-            under_load: rate,
-            worse_before: None,
-            relief_rounds: 0,
-        };
-        self.measure(context, recheck)
-    }
-
-    /// Begins a new round at the share of the recheck's stage.
-    fn measure<T: Tables>(
-        &mut self,
-        context: &mut Context<'_, T>,
-        recheck: Recheck,
-    ) -> Result<(), RuleError> {
-        let weight = recheck.stage.weight();
-        let round = traffic::limit(context, &mut self.deployment, &self.rollout, weight)?;
-        self.watch.last_recheck = Some(Recheck { round, ..recheck });
         self.store(context)
     }
 
-    fn hold<T: Tables>(
-        &mut self,
-        context: &mut Context<'_, T>,
-        recheck: Recheck,
-        cause: HoldCause,
-        evidence: Box<TrafficEvidence>,
-    ) -> Result<(), RuleError> {
-        // A rollout that still runs can do better: it takes all users from a suspect release.
-        if cause == HoldCause::Unproven && self.takes_verdicts() {
-            return self.judge(context, Verdict::Suspect, &Evidence::Traffic(evidence));
-        }
-
-        named_event(context, &self.rollout, EventKind::RolloutRecheckHeld)
-            .data(DataKey::Reason, cause.name());
-        self.watch.last_recheck = Some(Recheck { stage: RecheckStage::Held(cause), ..recheck });
-        self.store(context)?;
-        if self.takes_verdicts() {
-            self.judge(context, Verdict::Inconclusive, &Evidence::Traffic(evidence))?;
+    /// Gives the new release its targets again. It gets its users at once after its rollout, and
+    /// otherwise when the bake begins again.
+    fn end_withdrawal<T: Tables>(&mut self, context: &mut Context<'_, T>) -> Result<(), RuleError> {
+        self.watch.phase = WatchPhase::Watching;
+        self.deployment.recall = None;
+        traffic::end_suspension(context, &mut self.deployment);
+        if !self.rollout.state.is_end() {
+            interrupt(context, &mut self.rollout)?;
+            save_head(context, self.rollout.clone())?;
         }
         Ok(())
     }
 
-    /// The recheck had a control group, so it settles the analysis of a bake that has none.
-    fn acquit<T: Tables>(
-        &mut self,
-        context: &mut Context<'_, T>,
-        cause: ReturnCause,
-        evidence: Box<TrafficEvidence>,
-    ) -> Result<(), RuleError> {
-        named_event(context, &self.rollout, EventKind::RolloutRecheckEnded)
-            .data(DataKey::Reason, cause.name());
-        self.conclude(context, WatchOutcome::Returned(cause))?;
-        if self.takes_verdicts() && cause != ReturnCause::TooFewRequests {
-            self.judge(context, Verdict::Pass, &Evidence::Traffic(evidence))?;
-        }
-        Ok(())
-    }
-
-    fn alert<T: Tables>(
-        &mut self,
-        context: &mut Context<'_, T>,
-        obstacle: Obstacle,
-    ) -> Result<(), RuleError> {
-        named_event(context, &self.rollout, EventKind::RolloutRecheckSkipped)
-            .data(DataKey::Reason, obstacle.name());
-        self.conclude(context, WatchOutcome::Alerted(obstacle))
-    }
-
-    /// Records `outcome`, and gives the new release all users again if a recheck is running.
+    /// Records `finding`, and does what follows from it.
     fn conclude<T: Tables>(
         &mut self,
         context: &mut Context<'_, T>,
-        outcome: WatchOutcome,
+        event: EventKind,
+        finding: Finding,
     ) -> Result<(), RuleError> {
-        if self.deployment.recheck().is_some() {
-            traffic::limit(context, &mut self.deployment, &self.rollout, Weight::ALL)?;
-            traffic::extend_warm_time(&mut self.deployment, context.at);
+        finding.describe(named_event(context, &self.rollout, event));
+        let is_old_worse = match finding.kind {
+            FindingKind::OldIsWorse | FindingKind::MovedForward => true,
+            FindingKind::RollbackIsWorse => {
+                clear_quarantine(context, &mut self.deployment, &self.watch.new);
+                true
+            }
+            FindingKind::MigrationBrokeBoth => is_old_worse(finding.rates),
+            _ => false,
+        };
+        if is_old_worse {
+            self.watch.old_is_worse = Some(finding.rates);
         }
-        self.watch.outcome = Some(outcome);
-        self.watch.concluded_at = Some(context.at);
+
+        // Neither going on nor going back would help, so a person has to look at the data.
+        let needs_person = matches!(
+            finding.kind,
+            FindingKind::MigrationBrokeBoth | FindingKind::Untested(Obstacle::DataChanged)
+        );
+        if needs_person && self.rollout.state.is_forward() && self.rollout.paused.is_none() {
+            let reason = PauseReason::NoWayBack(Evidence::Watch(Box::new(finding.clone())));
+            pause(context, &mut self.rollout, reason);
+            save_head(context, self.rollout.clone())?;
+        }
+        self.watch.finding = Some(finding);
         self.store(context)
+    }
+
+    fn recover<T: Tables>(&mut self, context: &mut Context<'_, T>) -> Result<(), RuleError> {
+        if let Some(finding) = &mut self.watch.finding {
+            finding.is_over = true;
+            // An old release that a migration has broken stays broken. Other causes pass.
+            if finding.kind == FindingKind::OldIsWorse && finding.migration.is_none() {
+                self.watch.old_is_worse = None;
+            }
+        }
+        if let WatchPhase::Returned(_) = self.watch.phase {
+            self.watch.phase = WatchPhase::Watching;
+        }
+        self.store(context)
+    }
+
+    fn finish<T: Tables>(&mut self, context: &mut Context<'_, T>) -> Result<(), RuleError> {
+        if let WatchPhase::WentBack { .. } = self.watch.phase {
+            self.watch.phase = WatchPhase::Over;
+        } else if self.watch.probation_until.is_some() {
+            named_event(context, &self.rollout, EventKind::RolloutProbationEnded);
+        }
+        self.watch.probation_until = None;
+        self.watch.cold_split = None;
+        self.store(context)
+    }
+
+    fn go_back<T: Tables>(
+        &mut self,
+        context: &mut Context<'_, T>,
+        trigger: Trigger,
+    ) -> Result<(), RuleError> {
+        let rates = Rates { old: self.watch.usual, new: trigger.requests.into() };
+        let finding = Finding::new(FindingKind::JumpedAtSwitch, rates);
+        self.roll_back(context, Evidence::Watch(Box::new(finding)), Some(trigger))
     }
 
     fn roll_back<T: Tables>(
         &mut self,
         context: &mut Context<'_, T>,
         evidence: Evidence,
+        tested: Option<Trigger>,
     ) -> Result<(), RuleError> {
-        self.watch.outcome = Some(WatchOutcome::RolledBack(evidence.clone()));
-        self.watch.concluded_at = Some(context.at);
+        self.watch.withdrawals = self.watch.withdrawals.max(1);
+        self.watch.phase = WatchPhase::WentBack { tested };
+        self.watch.blame = Some(evidence.clone());
+        self.watch.finding = None;
         self.store(context)?;
         if !self.rollout.state.is_end() {
-            return self.judge(context, Verdict::Fail, &evidence);
+            let RolloutHead { id, wave, step, .. } = self.rollout;
+            let position = GatePosition { wave, step, gate: Gate::Analysis };
+            return record_verdict(context, id, position, Verdict::Fail, &evidence).map(drop);
         }
 
         evidence.describe(named_event(context, &self.rollout, EventKind::RolloutWatchFailed));
-        let request = Request {
+        let reason = StartReason::Watch { rollout: self.rollout.id, evidence: Box::new(evidence) };
+        let by = context.principal.clone();
+        create(context, Request { by, ..self.request(Purpose::Rollback, reason) })?;
+        self.pause_elsewhere(context)
+    }
+
+    /// Clears the release, and deploys it again unless a person has other plans.
+    fn go_forward<T: Tables>(
+        &mut self,
+        context: &mut Context<'_, T>,
+        rates: Rates,
+    ) -> Result<(), RuleError> {
+        self.watch.phase = WatchPhase::Over;
+        self.watch.blame = None;
+        self.watch.withdrawals = WITHDRAWALS_MAX;
+        clear_quarantine(context, &mut self.deployment, &self.watch.new);
+        let finding = Finding::new(FindingKind::Elsewhere, rates);
+        self.conclude(context, EventKind::RolloutWithdrawalEnded, finding)?;
+        if self.deployment.next.is_some() || hold::check(&self.deployment).is_err() {
+            return Ok(());
+        }
+
+        let reason = StartReason::Cleared(self.rollout.id);
+        match create(context, self.request(Purpose::Deploy, reason)) {
+            Err(RuleError::Rejected(rejection)) => {
+                let release = Subject::Release(self.watch.new.clone());
+                let event = context.event(release, EventKind::ReleaseDeploySkipped);
+                event.data(DataKey::Environment, &self.rollout.environment).rejection(rejection);
+                Ok(())
+            }
+            created => created.map(drop),
+        }
+    }
+
+    /// A rollback to the old release or a deploy of the new one, for the rollout's requester.
+    fn request(&self, purpose: Purpose, reason: StartReason) -> Request<'_> {
+        Request {
             environment: &self.rollout.environment,
-            release: &self.watch.old,
-            purpose: Purpose::Rollback,
-            reason: StartReason::Watch { rollout: self.rollout.id, evidence: Box::new(evidence) },
+            release: if purpose == Purpose::Deploy { &self.watch.new } else { &self.watch.old },
+            purpose,
+            reason,
             if_plan: None,
             is_forced: false,
             allows_data_loss: false,
-            by: context.principal.clone(),
+            by: self.rollout.by.clone(),
             kept_secrets: Default::default(),
-        };
-        create(context, request)?;
-        self.pause_elsewhere(context)
+        }
     }
 
     /// Pauses the deploys of the same release that have begun in other environments. The quarantine
@@ -296,20 +357,5 @@ impl Watched {
             }
         }
         Ok(())
-    }
-
-    fn takes_verdicts(&self) -> bool {
-        self.rollout.pending.contains(&Gate::Analysis) && self.rollout.paused.is_none()
-    }
-
-    fn judge<T: Tables>(
-        &self,
-        context: &mut Context<'_, T>,
-        verdict: Verdict,
-        evidence: &Evidence,
-    ) -> Result<(), RuleError> {
-        let RolloutHead { id, wave, step, .. } = self.rollout;
-        let position = GatePosition { wave, step, gate: Gate::Analysis };
-        record_verdict(context, id, position, verdict, evidence).map(drop)
     }
 }

@@ -35,7 +35,6 @@ pub use self::{
         comparison_times, query_interval,
     },
     earlier::verdicts_of,
-    review::compare,
     traffic::{GATEWAY_SILENCE_MAX, GatewaySilence, TrafficReading, assess},
 };
 
@@ -141,7 +140,10 @@ fn review_failures<T: ReadTables>(
 /// gateways whether a fuse has blown.
 pub fn is_checked(rollout: &RolloutHead) -> bool {
     let is_decided = |reason: &PauseReason| {
-        matches!(reason, PauseReason::Irreversible(_) | PauseReason::Suspect(_))
+        matches!(
+            reason,
+            PauseReason::Irreversible(_) | PauseReason::Suspect(_) | PauseReason::NoWayBack(_)
+        )
     };
     rollout.state.is_forward()
         && (rollout.settings.unsplit.is_none() || !rollout.pending.is_empty())

@@ -1,7 +1,7 @@
 //! Reviews the conclusion of an analysis in the light of the rollout's circumstances: a release
 //! without a control group, a release that ends an outage, and a bake that follows its traffic.
 
-use swell_analysis::{Contrast, Finding, Report, Rules, Severity, Symptom, contrast};
+use swell_analysis::{Figures, Finding, Severity, Slot, Symptom};
 use swell_records::{
     cluster::Cluster,
     failing_requests::FailureRate,
@@ -9,8 +9,9 @@ use swell_records::{
     gate::Gate,
     rollout::{
         Deployment, Evidence, RolloutAction, RolloutHead, Split, TrafficEvidence, Verdict,
+        finding::{FindingKind, Obstacle},
         state::BakeFit,
-        watch::{Obstacle, WatchStep},
+        watch::{self, Trigger, Watch, WatchPhase, WatchStep, Withdrawal},
     },
     tables::{ReadTables, TablesError, key},
 };
@@ -21,10 +22,7 @@ use super::{
     conclusion::Conclusion,
     traffic::{TrafficReading, assess},
 };
-use crate::rollout::{
-    bakes::OUTAGE_ERRORS_MIN,
-    watch::{Comparison, obstacle},
-};
+use crate::rollout::{bakes::OUTAGE_ERRORS_MIN, watch::obstacle::Case};
 
 /// The fewest requests with which a release can show that it ends an outage.
 const FIX_REQUESTS_MIN: u64 = 5;
@@ -35,6 +33,9 @@ const OUTAGE_MIN: Millis = Millis::from_secs(5);
 const IDLE_AFTER: Millis = Millis::from_secs(70);
 /// The longest that a quiet bake waits for the new release to serve a request.
 const QUIET_BAKE_MAX: Millis = Millis::from_secs(900);
+
+/// How long after its end a bake waits for an outage to pass, if every request has failed.
+const OUTAGE_WAIT_MAX: Millis = Millis::from_secs(300);
 
 /// What becomes of the analysis.
 pub(super) enum Reviewed {
@@ -49,28 +50,6 @@ impl From<Option<Conclusion>> for Reviewed {
     }
 }
 
-/// Compares both releases of each service in the current round alone.
-pub fn compare(rollout: &RolloutHead, split: &Split, traffic: &TrialTraffic) -> Vec<Comparison> {
-    let results = assess(&[], rollout, split, traffic);
-    let groups = results.len() as u32;
-    let compared = |mut evidence: TrafficEvidence| {
-        let rules = Rules {
-            shares: split.at_gateway(evidence.region.as_deref().unwrap_or_default()).shares,
-            limits: rollout.settings.analysis.limits(),
-            round: split.rounds,
-            groups,
-            sequential: true,
-        };
-        let report = traffic.reports.get(&(evidence.service.clone(), evidence.region.clone()));
-        let contrast = report.map_or(Contrast::TooFewRequests, |report| contrast(report, &rules));
-        if contrast == Contrast::NewIsWorse {
-            evidence.assessment.finding = Finding::Worse(Symptom::Errors);
-        }
-        Comparison { contrast, is_full: report.is_some_and(Report::is_full), evidence }
-    };
-    results.into_iter().map(compared).collect()
-}
-
 /// Reviews what the analysis has concluded from `reading` after `elapsed`, if anything.
 pub(super) fn review<T: ReadTables>(
     tables: &T,
@@ -81,9 +60,6 @@ pub(super) fn review<T: ReadTables>(
     conclusion: Option<Conclusion>,
 ) -> Result<Reviewed, TablesError> {
     let Some(split) = &deployment.split else { return Ok(conclusion.into()) };
-    if deployment.recheck().is_some() {
-        return Ok(Reviewed::Wait);
-    }
     let is_about_requests = matches!(conclusion, None | Some((_, Evidence::Traffic(_))));
     if !rollout.pending.contains(&Gate::Analysis) || !is_about_requests {
         return Ok(conclusion.into());
@@ -91,29 +67,36 @@ pub(super) fn review<T: ReadTables>(
 
     let results = assess(&[], rollout, split, &reading.traffic);
     let may_pass = reading.silent.is_empty() && rollout.paused.is_none();
-    if let Some(fix) = evidence_of_fix(&results)
+    let finds = |kind| deployment.open_watch().is_some_and(|watch| watch.finds(&kind));
+    if let Some(fix) = evidence_of_fix(&results, finds(FindingKind::OldIsWorse))
         && is_widespread(fix, split, &reading.traffic)
     {
+        let may_pass = may_pass && (elapsed >= OUTAGE_MIN || finds(FindingKind::MovedForward));
         return if may_pass { pass_fix(tables, rollout, elapsed, fix) } else { Ok(Reviewed::Wait) };
     }
 
-    match conclusion {
-        Some((verdict @ (Verdict::Fail | Verdict::Suspect), Evidence::Traffic(evidence))) => {
-            review_blame(tables, deployment, rollout, verdict, evidence)
+    let reviewed = match (conclusion, results.first()) {
+        (Some((verdict @ (Verdict::Fail | Verdict::Suspect), Evidence::Traffic(evidence))), _) => {
+            review_blame(tables, deployment, rollout, elapsed, verdict, evidence)
         }
-        _ if may_pass => {
-            Ok(follow_traffic(rollout, elapsed, &results).unwrap_or(conclusion.into()))
+        (_, Some(first)) if may_pass && finds(FindingKind::MovedForward) => {
+            pass_fix(tables, rollout, elapsed, first)
         }
-        _ => Ok(conclusion.into()),
-    }
+        (conclusion, _) => {
+            let reviewed = if may_pass { follow_traffic(rollout, elapsed, &results) } else { None };
+            Ok(reviewed.unwrap_or(conclusion.into()))
+        }
+    };
+    Ok(without_blind_pass(rollout, elapsed, reviewed?))
 }
 
 /// A comparison with the past cannot tell a bad release from an outage or a surge, so it only
-/// starts a recheck. Where none may start, a person decides.
+/// starts a withdrawal. Where none may start, a person decides.
 fn review_blame<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     rollout: &RolloutHead,
+    elapsed: Millis,
     verdict: Verdict,
     evidence: Box<TrafficEvidence>,
 ) -> Result<Reviewed, TablesError> {
@@ -123,41 +106,87 @@ fn review_blame<T: ReadTables>(
             assessment.finding,
             Finding::Worse(_) | Finding::Suspect(Symptom::Errors | Symptom::Latency)
         );
-
-    let verdict = match deployment.open_watch().zip(deployment.split.as_ref()) {
-        _ if !may_be_shared => verdict,
-        None => Verdict::Suspect,
-        Some((watch, split)) => {
-            let now = Cluster::load(tables)?.clock.real();
-            match obstacle::to_recheck(tables, deployment, rollout, watch, now)? {
-                Some(Obstacle::Irreversible) => verdict,
-                Some(Obstacle::RechecksUsed) => Verdict::Suspect,
-                Some(_) => Verdict::Inconclusive,
-                None => {
-                    let step = WatchStep::Begin(assessment.new.into());
-                    let begin =
-                        RolloutAction::Watch { rollout: rollout.id, round: split.rounds, step };
-                    return Ok(Reviewed::Propose(Box::new(begin)));
-                }
-            }
-        }
+    let concluded = |verdict| Ok(Some((verdict, Evidence::Traffic(evidence.clone()))).into());
+    if !may_be_shared {
+        return concluded(verdict);
+    }
+    let Some(watch) = deployment.open_watch().filter(|watch| watch.phase != WatchPhase::Over)
+    else {
+        return concluded(Verdict::Suspect);
     };
-    Ok(Some((verdict, Evidence::Traffic(evidence))).into())
+
+    // The withdrawal had the old release as its control, so it settles this analysis.
+    if watch.finding.as_ref().is_some_and(|finding| finding.kind == FindingKind::Elsewhere) {
+        let is_over = elapsed >= rollout.step_duration();
+        return if is_over { concluded(Verdict::Pass) } else { Ok(Reviewed::Wait) };
+    }
+
+    let now = Cluster::load(tables)?.clock.real();
+    let case = Case { tables, deployment, rollout, watch, now };
+    match (case.to_withdrawal()?, case.depth_of_withdrawal()?) {
+        (Some(Obstacle::Irreversible), _) => concluded(verdict),
+        (Some(Obstacle::WithdrawalsUsed), _) => concluded(Verdict::Suspect),
+        (None, Some(depth)) if case.is_ready_for_withdrawal() => {
+            let came_back_after = matches!(watch.phase, WatchPhase::Returned(_)).then_some(elapsed);
+            let trigger = trigger_of(&evidence, watch);
+            let step = WatchStep::Withdraw(Withdrawal { trigger, depth, came_back_after });
+            let begin = RolloutAction::Watch { rollout: rollout.id, after: watch.steps, step };
+            Ok(Reviewed::Propose(Box::new(begin)))
+        }
+        _ => concluded(Verdict::Inconclusive),
+    }
+}
+
+/// What a withdrawal must see end, after the judge has found `evidence` without a control group.
+fn trigger_of(evidence: &TrafficEvidence, watch: &Watch) -> Trigger {
+    let Figures { requests, errors, p50_us, .. } = evidence.assessment.new;
+    let usual_us = evidence.assessment.old.p50_us.unwrap_or(0);
+    let symptom = match evidence.assessment.finding {
+        Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => {
+            watch::Symptom::Latency { usual_us }
+        }
+        _ => watch::Symptom::Failures,
+    };
+    let weighted_us = p50_us.unwrap_or(0).saturating_mul(requests);
+    Trigger {
+        symptom,
+        requests: Slot { requests, errors, weighted_us },
+        follows_migration: watch.finds(&FindingKind::MigrationBrokeOld),
+        is_new_better: false,
+    }
+}
+
+/// A bake in which every request failed shows nothing good, even if the old release failed too. It
+/// goes on while the outage may still pass, and then asks a person.
+fn without_blind_pass(rollout: &RolloutHead, elapsed: Millis, reviewed: Reviewed) -> Reviewed {
+    let Reviewed::Conclude(conclusion) = &reviewed else { return reviewed };
+    let (Verdict::Pass, Evidence::Traffic(evidence)) = &**conclusion else { return reviewed };
+    let new = evidence.assessment.new;
+    if new.requests == 0 || new.errors < new.requests || evidence.is_shadow {
+        return reviewed;
+    }
+    if elapsed.0 < rollout.step_duration().0.saturating_add(OUTAGE_WAIT_MAX.0) {
+        return Reviewed::Wait;
+    }
+    Some((Verdict::Inconclusive, Evidence::Traffic(evidence.clone()))).into()
 }
 
 /// The evidence that the old release fails most requests, and the new one clearly does not. Latency
-/// does not count then, because an error is usually faster than a page.
-fn evidence_of_fix(results: &[TrafficEvidence]) -> Option<&TrafficEvidence> {
+/// does not count then, because an error is usually faster than a page. Fewer failures are enough
+/// once the watch has found that the old release `is_broken`.
+fn evidence_of_fix(results: &[TrafficEvidence], is_broken: bool) -> Option<&TrafficEvidence> {
     let new = FailureRate::sum(results.iter().map(|result| result.assessment.new));
     let old = FailureRate::sum(results.iter().map(|result| result.assessment.old));
     let mut concerns = results.iter().flat_map(|result| &result.details.concerns);
     let has_other_fault = concerns
         .any(|concern| concern.symptom != Symptom::Latency && concern.severity != Severity::Warn);
 
-    let is_outage = old.errors >= OUTAGE_ERRORS_MIN && old.share() > 0.5;
+    let is_outage = old.errors >= OUTAGE_ERRORS_MIN && (old.share() > 0.5 || is_broken);
     // The chance that a release like the old one serves that many requests in a row.
-    let by_chance = (1.0 - old.share()).powi((new.requests - new.errors).min(64) as i32);
-    let is_repaired = new.requests >= FIX_REQUESTS_MIN && new.share() <= 0.1 && by_chance < 0.001;
+    let by_chance = (1.0 - old.share()).powi((new.requests - new.errors).min(4096) as i32);
+    let is_repaired = new.requests >= FIX_REQUESTS_MIN
+        && new.share() <= (old.share() / 5.0).min(0.1)
+        && by_chance < 0.001;
     if !is_outage || !is_repaired || has_other_fault {
         return None;
     }
@@ -181,7 +210,7 @@ fn pass_fix<T: ReadTables>(
 ) -> Result<Reviewed, TablesError> {
     let environment: Option<Environment> = tables.get(&key(rollout.environment.as_str()))?;
     let least = environment.and_then(|environment| environment.policy.min_bake);
-    if elapsed < OUTAGE_MIN.max(least.unwrap_or_default()) {
+    if elapsed < least.unwrap_or_default() {
         return Ok(Reviewed::Wait);
     }
 

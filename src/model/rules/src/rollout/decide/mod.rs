@@ -167,6 +167,9 @@ fn going_forward<T: ReadTables>(
         Some(Deployment { rollback: Some(rollback), .. }) => {
             Ok(Next::wait(WaitReason::Rollback(rollback)))
         }
+        Some(deployment) if deployment.withdrawal().is_some() => {
+            Ok(Next::wait(WaitReason::Withdrawal))
+        }
         // A rollback took the traffic, and then did not start.
         Some(Deployment { split: Some(split), .. })
             if split.rollout == rollout.id && split.trial().is_none() =>

@@ -1,85 +1,40 @@
 //! Chooses the watch's next step from state and from the leader's readings.
 
-use roaring::RoaringBitmap;
-use swell_analysis::Weight;
+use swell_analysis::TIMELINE_SECONDS;
 use swell_records::{
     failing_requests::FailureRate,
-    fleet::{
-        ObservedSets, connected_of, members,
-        observation::{Observation, TargetFailure, observation_key},
-    },
     gate::Gate,
     rollout::{
-        Deployment, Evidence, FailureCause, PauseReason, RolloutAction, RolloutHead, Split,
-        TargetSample,
-        reason::bounded,
-        watch::{Obstacle, Recheck, Watch, WatchOutcome, WatchStep},
+        Deployment, RolloutAction, RolloutHead,
+        watch::{Depth, WatchPhase, WatchStep, Withdrawal},
     },
     tables::{ReadTables, TablesError},
 };
 use swell_values::units::{Millis, Timestamp};
 
 use super::{
-    obstacle,
-    recheck::{Comparison, Look},
+    down::when_down,
+    reading::{Stage, WatchReading, WatchTimers, served},
+    rise::when_failures_rise,
+    scene::{Decision, Scene},
+    went_back::after_going_back,
+    withdrawal::during_withdrawal,
 };
 use crate::{
-    monitoring::failure_rise::{Rise, is_elevated},
-    rollout::warm::is_warm_enough,
-    workload::{
-        placement::Reported,
-        precedence::{self, Activity},
-    },
+    monitoring::failure_rise::has_risen,
+    rollout::{migration, warm::is_recalled},
 };
 
-/// The time after a recheck until its failures have left the last minute's figures.
-const RECHECK_AGAIN_AFTER: Millis = Millis::from_secs(70);
-/// A release that stays down for this long without any load is not merely overloaded.
-const DOWN_MAX: Millis = Millis::from_secs(15);
-/// The same if its probes time out, since they may wait in a queue. Users lose nothing meanwhile,
-/// and healing usually empties the queue by a restart.
-const TIMING_OUT_MAX: Millis = Millis::from_secs(60);
-/// A fault this soon after the switch began with it. A [`WatchReading`] reaches back as far.
-const JUST_SWITCHED: Millis = Millis::from_secs(60);
-/// The time that the old release may take to restart while a recheck is held.
-const COLD_MAX: Millis = Millis::from_secs(60);
-/// How long before its end the warm time is extended.
-const EXTEND_BEFORE: Millis = Millis::from_secs(45);
+/// A probation ends when the release has served this many requests of users from many addresses.
+const PROBATION_REQUESTS: u64 = 200;
+/// The same if they come from a few. A monitor that asks every ten seconds needs over two days.
+const PROBATION_REQUESTS_OF_FEW: u64 = 20_000;
+/// The shortest probation. It is all the watch that a release without a warm predecessor gets.
+const PROBATION_MIN: Millis = Millis::from_secs(120);
 
-/// What the gateways have measured of one deployment.
-#[derive(Debug, Clone, Default)]
-pub struct WatchReading {
-    /// The last minute of the new release.
-    pub new: FailureRate,
-    /// The last minute of the old release.
-    pub old: FailureRate,
-    /// The current round of a recheck, for each service.
-    pub comparisons: Vec<Comparison>,
-    /// The time by the leader's monotonic clock.
-    pub monotonic: Millis,
-}
-
-/// How long the leader has seen each circumstance. A new leader starts over, which only delays the
-/// next step.
-#[derive(Debug, Clone, Default)]
-pub struct WatchTimers {
-    rise: Rise,
-    down: Timer,
-    cold: Timer,
-    round: Timer,
-    round_number: u32,
-}
-
-#[derive(Debug, Clone, Default)]
-struct Timer(Option<Millis>);
-
-impl Timer {
-    /// For how long `holds` has been true at each call.
-    fn elapsed(&mut self, holds: bool, now: Millis) -> Millis {
-        self.0 = holds.then(|| self.0.unwrap_or(now));
-        Millis(self.0.map_or(0, |since| now.0.saturating_sub(since.0)))
-    }
-}
+/// The time and the requests without a rise after which a deployment counts as fine.
+const CALM_SECONDS: u64 = 20;
+const CALM_REQUESTS: u64 = 30;
 
 /// The next step of the watch over the release of `rollout`, at the wall-clock time `now`.
 pub fn next_watch_step<T: ReadTables>(
@@ -90,175 +45,108 @@ pub fn next_watch_step<T: ReadTables>(
     timers: &mut WatchTimers,
     now: Timestamp,
 ) -> Result<Option<RolloutAction>, TablesError> {
-    let Some((watch, split)) = deployment.open_watch().zip(deployment.split.as_ref()) else {
-        return Ok(None);
-    };
-    let scene = Scene { tables, deployment, rollout, watch, split, reading, now };
+    let Some(watch) = deployment.open_watch() else { return Ok(None) };
+    let migration = migration::of(tables, rollout)?;
+    let scene = Scene { tables, deployment, rollout, watch, migration, reading, now };
 
-    let step = match (scene.when_down(timers)?, deployment.recheck()) {
-        (Some(step), _) => Some(step),
-        (None, Some(recheck)) => scene.during(recheck, timers)?,
-        (None, None) => scene.when_failures_rise(timers)?,
+    let stage = Stage {
+        steps: watch.steps,
+        has_gone_back: matches!(watch.phase, WatchPhase::WentBack { .. }),
+        is_migrating: scene.is_migrating(),
+        is_settled: is_settled(&scene)?,
     };
-    Ok(step.map(|step| RolloutAction::Watch { rollout: rollout.id, round: split.rounds, step }))
+    timers.follow(rollout.id, stage, reading);
+
+    let step = match watch.phase {
+        WatchPhase::Watching | WatchPhase::Returned(_) => {
+            while_serving(&scene, stage.is_settled, timers)?
+        }
+        WatchPhase::Withdrawn(withdrawal) => match when_down(&scene, timers)? {
+            Some(step) => Some(step),
+            None => during_withdrawal(&scene, withdrawal, stage.is_settled, timers)?,
+        },
+        WatchPhase::WentBack { tested } => {
+            after_going_back(&scene, tested, stage.is_settled, timers)?
+        }
+        WatchPhase::Over => recovery(&scene, timers),
+    };
+    Ok(step.map(|step| RolloutAction::Watch { rollout: rollout.id, after: watch.steps, step }))
 }
 
-/// Everything that a step depends on.
-struct Scene<'a, T> {
-    tables: &'a T,
-    deployment: &'a Deployment,
-    rollout: &'a RolloutHead,
-    watch: &'a Watch,
-    split: &'a Split,
-    reading: &'a WatchReading,
-    now: Timestamp,
+/// Whether the instances that should have the users are in place. Until then, requests that find no
+/// instance say nothing about a release.
+fn is_settled<T: ReadTables>(scene: &Scene<'_, T>) -> Result<bool, TablesError> {
+    let Scene { tables, deployment, rollout, watch, .. } = *scene;
+    Ok(match watch.phase {
+        WatchPhase::Withdrawn(Withdrawal { depth: Depth::Instances, .. }) => {
+            is_recalled(tables, deployment)?
+        }
+        WatchPhase::WentBack { .. } => deployment.running_rollout().is_none(),
+        _ => {
+            rollout.settings.unsplit.is_none()
+                || rollout.state.is_end()
+                || rollout.gate != Gate::Convergence
+        }
+    })
 }
 
-impl<T: ReadTables> Scene<'_, T> {
-    fn when_failures_rise(
-        &self,
-        timers: &mut WatchTimers,
-    ) -> Result<Option<WatchStep>, TablesError> {
-        let Self { tables, deployment, rollout, watch, reading, now, .. } = *self;
-        let is_rising = timers.rise.is_confirmed(reading.new, watch.usual, reading.monotonic);
-        let is_settled = rollout.state.is_end() || rollout.gate == Gate::Bake;
-        let is_too_soon = matches!(watch.outcome, Some(WatchOutcome::Returned(_)))
-            && watch.concluded_at.is_some_and(|at| now.since(at) < RECHECK_AGAIN_AFTER);
-        if !is_rising || !is_settled || is_too_soon || self.split.weight() < Weight::ALL {
-            return Ok(None);
-        }
+fn while_serving<T: ReadTables>(
+    scene: &Scene<'_, T>,
+    is_settled: bool,
+    timers: &mut WatchTimers,
+) -> Decision {
+    let total = FailureRate::from(timers.stage.total(scene.reading).own());
+    timers.was_fine |= scene.migration.is_some()
+        && !scene.is_migrating()
+        && scene.watch.finding.as_ref().is_none_or(|it| !it.kind.is_explanation() || it.is_over)
+        && scene.watch.phase == WatchPhase::Watching
+        && timers.stage.seconds(scene.reading) >= CALM_SECONDS
+        && total.requests >= CALM_REQUESTS
+        && !has_risen(total, scene.watch.usual);
 
-        if !precedence::allows(deployment, Activity::Recheck) {
-            return Ok(None);
-        }
+    if let Some(step) = when_down(scene, timers)? {
+        return Ok(Some(step));
+    }
+    if let Some(step) = when_failures_rise(scene, is_settled, timers)? {
+        return Ok(Some(step));
+    }
+    Ok(recovery(scene, timers).or_else(|| end_of_probation(scene, timers)))
+}
 
-        Ok(match obstacle::to_recheck(tables, deployment, rollout, watch, now)? {
-            Some(obstacle) => self.alert(obstacle),
-            None => Some(WatchStep::Begin(reading.new)),
-        })
+/// Notices that the failures of a finding are over.
+fn recovery<T: ReadTables>(scene: &Scene<'_, T>, timers: &WatchTimers) -> Option<WatchStep> {
+    let Scene { watch, reading, .. } = *scene;
+    watch.lasting_finding()?;
+    let minute = timers.stage.last(reading, TIMELINE_SECONDS);
+    let total = timers.stage.total(reading);
+
+    // Failures that come from the release's users come back with them. What its instances do to
+    // something shared, such as a leak of connections, has to build up again.
+    let (seconds_min, requests) = match watch.phase {
+        WatchPhase::Returned(Withdrawal { depth: Depth::Users, .. }) => (60, total.new),
+        WatchPhase::Returned(_) => (600, total.new),
+        _ => (CALM_SECONDS, total.own()),
+    };
+    let is_calm = minute.own().requests > 0
+        && !has_risen(minute.own().into(), watch.usual)
+        && !has_risen(minute.callees.into(), watch.usual_of_callees);
+    let has_lasted = timers.stage.seconds(reading) >= seconds_min && served(requests) >= 10;
+    (is_calm && has_lasted && !scene.is_migrating()).then_some(WatchStep::Recover)
+}
+
+fn end_of_probation<T: ReadTables>(
+    scene: &Scene<'_, T>,
+    timers: &WatchTimers,
+) -> Option<WatchStep> {
+    let Scene { watch, reading, rollout, now, .. } = *scene;
+    if now >= watch.probation_until? {
+        return Some(WatchStep::Finish);
     }
 
-    /// People get one alert, unless a recheck has concluded since.
-    fn alert(&self, obstacle: Obstacle) -> Option<WatchStep> {
-        let is_repeated = matches!(self.watch.outcome, Some(WatchOutcome::Alerted(_)));
-        (!is_repeated).then_some(WatchStep::Alert(obstacle))
-    }
-
-    fn during(
-        &self,
-        recheck: &Recheck,
-        timers: &mut WatchTimers,
-    ) -> Result<Option<WatchStep>, TablesError> {
-        let monotonic = self.reading.monotonic;
-        let is_same_round = timers.round_number == recheck.round;
-        timers.round_number = recheck.round;
-        let seen_for = timers.round.elapsed(is_same_round, monotonic);
-
-        let is_cold = !is_warm_enough(self.tables, self.deployment)?;
-        if timers.cold.elapsed(is_cold, monotonic) >= COLD_MAX {
-            return Ok(Some(WatchStep::Alert(Obstacle::NotWarm)));
-        }
-        // Somebody who looks into a held recheck with `swell run` must not end it by that.
-        let obstacle = self.obstacle()?;
-        if obstacle.is_some() && !recheck.stage.is_held() {
-            return Ok(obstacle.map(WatchStep::Alert));
-        }
-
-        let comparisons = self.reading.comparisons.iter();
-        let worst = comparisons.max_by_key(|comparison| comparison.suspicion(self.watch.usual));
-        let Some(comparison) = worst else { return Ok(None) };
-        let look = Look {
-            watch: self.watch,
-            recheck,
-            comparison,
-            limits: self.rollout.settings.analysis.limits(),
-            elapsed: seen_for.max(comparison.evidence.watched),
-            has_never_worked: self.has_never_worked(),
-        };
-        Ok(match look.next_step() {
-            Some(WatchStep::RollBack(_)) if obstacle.is_some() => None,
-            step => step,
-        })
-    }
-
-    /// Whether a blue-green release has failed from its switch on. No surge explains that, because
-    /// an overloaded release still answers its first requests.
-    fn has_never_worked(&self) -> bool {
-        let is_all_read =
-            self.watch.switched_at.is_some_and(|at| self.now.since(at) < JUST_SWITCHED);
-        !self.rollout.state.is_end() && is_all_read && self.reading.new.share() > 0.9
-    }
-
-    /// A release that fails its probes has lost its users to the old one, so no requests can be
-    /// compared. It is bad if it stays down while the old release carries the same load.
-    fn when_down(&self, timers: &mut WatchTimers) -> Result<Option<WatchStep>, TablesError> {
-        let down = self.down_targets()?;
-        let is_replaced = !down.is_empty()
-            && !self.split.is_irreversible
-            && is_warm_enough(self.tables, self.deployment)?;
-        let old = self.reading.old;
-        let is_old_fine = old.requests > 0 && !is_elevated(old, self.watch.usual);
-        let down_for = timers.down.elapsed(is_replaced && is_old_fine, self.reading.monotonic);
-
-        if down_for >= DOWN_MAX && self.obstacle()?.is_none() {
-            let failure = self.first_failure(&down)?;
-            let may_have_queue = failure.as_ref().is_some_and(TargetFailure::is_timeout)
-                && !self.hangs_by_itself(down_for);
-            if !may_have_queue || down_for >= TIMING_OUT_MAX {
-                return Ok(Some(WatchStep::RollBack(Evidence::NoneHealthy {
-                    failed: TargetSample::of(self.tables, &down)?,
-                    cause: failure.map(|failure| FailureCause::Reported(bounded(&failure.reason))),
-                })));
-            }
-        }
-        let ends_soon =
-            self.split.warm_until().is_some_and(|at| at.since(self.now) < EXTEND_BEFORE);
-        Ok((is_replaced && ends_soon).then_some(WatchStep::KeepWarm))
-    }
-
-    /// Whether the release went down right after a blue-green switch, or again after a restart.
-    fn hangs_by_itself(&self, down_for: Millis) -> bool {
-        let Some(switched_at) = self.watch.switched_at else { return false };
-        let down_at = Timestamp(self.now.0.saturating_sub(down_for.0));
-        let is_at_switch =
-            !self.rollout.state.is_end() && down_at.since(switched_at) < JUST_SWITCHED;
-
-        let healed_at = self.deployment.healing.as_ref().map(|healing| healing.at);
-        is_at_switch || healed_at.is_some_and(|at| (switched_at..down_at).contains(&at))
-    }
-
-    /// The targets of a service that the new release serves nowhere. While a rollout is paused by
-    /// timeouts, those on which it still fails. Otherwise a rollout's own gates judge its targets.
-    fn down_targets(&self) -> Result<RoaringBitmap, TablesError> {
-        let pause = self.rollout.paused.as_ref().map(|pause| &pause.reason);
-        let has_timed_out =
-            matches!(pause, Some(PauseReason::Suspect(Evidence::TimedOutUnderLoad { .. })));
-        if !self.rollout.state.is_end() && !has_timed_out {
-            return Ok(RoaringBitmap::new());
-        }
-
-        let id = self.deployment.id();
-        let members = members(self.tables, &id.environment)?;
-        let mut observed = ObservedSets::of(self.tables, &id, &members)?;
-        let changed = observed.releases.remove(&Some(self.watch.new.clone())).unwrap_or_default();
-        let reported = Reported::of(self.tables, &id, &changed)?;
-
-        let mut down = RoaringBitmap::new();
-        for name in &self.split.services {
-            let service = reported.service(name);
-            if has_timed_out || service.serving.is_empty() {
-                down |= service.present.targets() - service.serving.targets();
-            }
-        }
-        connected_of(self.tables, &down)
-    }
-
-    fn first_failure(&self, down: &RoaringBitmap) -> Result<Option<TargetFailure>, TablesError> {
-        let key = observation_key(&self.deployment.id(), down.min().unwrap_or_default());
-        Ok(self.tables.get::<Observation>(&key)?.and_then(|seen| seen.report.failure))
-    }
-
-    fn obstacle(&self) -> Result<Option<Obstacle>, TablesError> {
-        obstacle::to_old_release(self.tables, self.deployment, self.rollout, self.watch)
-    }
+    let has_served = timers.served_to_many >= PROBATION_REQUESTS
+        || served(timers.whole.total(reading).new) >= PROBATION_REQUESTS_OF_FEW;
+    let is_fine = watch.lasting_finding().is_none()
+        && !has_risen(reading.last(TIMELINE_SECONDS).own().into(), watch.usual);
+    let has_lasted = now.since(rollout.ended_at?) >= PROBATION_MIN;
+    (has_served && is_fine && has_lasted).then_some(WatchStep::Finish)
 }

@@ -1,94 +1,134 @@
 //! Lets tests and the simulation show the watch a fault, without gateways.
 
-use swell_analysis::{Contrast, Figures, Finding, HANG_US_MIN};
+use swell_analysis::{HANG_US_MIN, Slot, Timeline};
 use swell_records::{
-    failing_requests::FailureRate,
-    rollout::{Deployment, RolloutAction, RolloutHead},
+    cluster::Cluster,
+    rollout::{Deployment, RolloutAction, RolloutHead, watch::WatchPhase},
     tables::{ReadTables, key},
 };
-use swell_values::units::{Millis, Timestamp};
+use swell_values::units::Millis;
 
 use super::{WatchReading, WatchTimers, next_watch_step};
-use crate::rollout::checks::compare;
+
+/// The requests of the whole deployment in five seconds.
+const SLOT_REQUESTS: u64 = 200;
 
 /// What makes requests fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     None,
+    /// No request comes.
+    Silence,
     /// The new release fails under any load.
     Release,
     /// The new release answers nothing, under any load.
     Hang,
-    /// The same as `Release`, but with too few users for proof.
-    Unproven,
     /// A release fails if it has more than this percentage of the users.
     Above(u64),
     /// Both releases fail.
     Outage,
+    /// Both releases fail while the new one has users.
+    Flood,
+    /// Only the services that the deployment calls fail, while the new release has users.
+    CalleeFlood,
+    /// Both releases fail while instances of the new one run.
+    Leak,
+    /// The old release fails these percentages of its requests, and the new one those.
+    Percent {
+        old: u64,
+        new: u64,
+    },
 }
 
 impl Fault {
-    fn figures(self, is_new: bool, percent: u64) -> Figures {
+    /// The percentage of failures in one release, while the new one has `share` of the users.
+    fn percent(self, is_new: bool, share: u64, is_recalled: bool) -> u64 {
         let fails = match self {
-            Self::None => false,
-            Self::Release | Self::Hang | Self::Unproven => is_new,
-            Self::Above(limit) => percent > limit,
+            Self::None | Self::Silence | Self::CalleeFlood => false,
+            Self::Hang => return if is_new { 100 } else { 0 },
+            Self::Percent { old, new } => return if is_new { new } else { old },
+            Self::Release => is_new,
+            Self::Above(limit) => (if is_new { share } else { 100 - share }) > limit,
             Self::Outage => true,
+            Self::Flood => share > 0,
+            Self::Leak => !is_recalled,
         };
-        let requests = percent * 10;
-        let hangs = fails && self == Self::Hang;
-        let latency_us = Some(if hangs { HANG_US_MIN } else { 1000 });
-        let failed = if hangs { requests } else { requests / 2 };
-        let errors = if fails { failed } else { 0 };
-        Figures { requests, errors, p50_us: latency_us, p99_us: latency_us }
+        if fails { 40 } else { 0 }
+    }
+
+    /// The last minute, if the deployment has been as it is now all along.
+    fn reading(self, deployment: &Deployment) -> WatchReading {
+        let share = share_of_new(deployment);
+        let timeline = |users: u64, percent: u64, latency_us: u64| {
+            let requests = if self == Self::Silence { 0 } else { SLOT_REQUESTS * users / 100 };
+            let errors = requests * percent / 100;
+            let slot = Slot { requests, errors, weighted_us: requests * latency_us };
+            Timeline::from_iter(std::iter::repeat(slot))
+        };
+        let percent = |is_new| self.percent(is_new, share, deployment.recall.is_some());
+        let latency_us = if self == Self::Hang { HANG_US_MIN } else { 1000 };
+        let of_callees = if self == Self::CalleeFlood && share > 0 { 40 } else { 0 };
+        WatchReading {
+            new: timeline(share, percent(true), latency_us),
+            old: timeline(100 - share, percent(false), 1000),
+            callees: timeline(100, of_callees, 1000),
+            has_many_sources: true,
+            ..WatchReading::default()
+        }
     }
 }
 
-/// The first step that a new leader takes within 40 seconds of `fault`.
+/// The percentage of the users that the new release has.
+fn share_of_new(deployment: &Deployment) -> u64 {
+    let phase = deployment.watch.as_ref().map(|watch| watch.phase);
+    let is_stable = deployment.watch.as_ref().map(|it| &it.new) == deployment.stable.as_ref();
+    match (&deployment.split, phase) {
+        (_, Some(WatchPhase::WentBack { .. })) => 0,
+        (Some(split), _) => u64::from(split.weight().0) / 10_000,
+        (None, _) if is_stable || deployment.rollout.is_some() => 100,
+        (None, _) => 0,
+    }
+}
+
+/// A leader that looks at one deployment every five seconds.
+#[derive(Debug, Default)]
+pub struct Watcher {
+    timers: WatchTimers,
+    elapsed: Millis,
+    /// What the gateways still report of the time before the last step.
+    last: Option<WatchReading>,
+}
+
+impl Watcher {
+    /// The first step within `seconds` of `fault`.
+    pub fn step<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        deployment: &Deployment,
+        fault: Fault,
+        seconds: u64,
+    ) -> Option<RolloutAction> {
+        let rollout: RolloutHead = tables.get(&key(deployment.open_watch()?.rollout.0)).unwrap()?;
+        let began = Cluster::load(tables).unwrap().clock.real();
+        (0..=seconds / 5).find_map(|look| {
+            let mut reading = fault.reading(deployment);
+            let before = self.last.replace(reading.clone());
+            if look == 0 {
+                reading = before.unwrap_or(reading);
+            }
+            self.elapsed.0 += 5000;
+            reading.monotonic = self.elapsed;
+            let now = began.plus(Millis::from_secs(5 * look));
+            next_watch_step(tables, deployment, &rollout, &reading, &mut self.timers, now).unwrap()
+        })
+    }
+}
+
+/// The first step that a new leader takes under `fault`, in the time that any step may need.
 pub fn step_under<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     fault: Fault,
 ) -> Option<RolloutAction> {
-    step_within(tables, deployment, &[fault], 40)
-}
-
-/// The first step within `seconds`, as if the pipeline had one service for each of `faults`.
-pub fn step_within<T: ReadTables>(
-    tables: &T,
-    deployment: &Deployment,
-    faults: &[Fault],
-    seconds: u64,
-) -> Option<RolloutAction> {
-    let split = deployment.split.as_ref()?;
-    let rollout: RolloutHead = tables.get(&key(deployment.open_watch()?.rollout.0)).unwrap()?;
-    let percent = deployment.recheck().map_or(100, |recheck| recheck.stage.weight().0 / 10_000);
-
-    let mut comparisons = Vec::new();
-    for fault in faults {
-        let new = fault.figures(true, percent.into());
-        let old = fault.figures(false, (100 - percent).into());
-        let is_worse = new.errors > 0 && old.errors == 0 && *fault != Fault::Unproven;
-        for mut comparison in compare(&rollout, split, &Default::default()) {
-            let assessment = &mut comparison.evidence.assessment;
-            assessment.new = new;
-            assessment.old = old;
-            assessment.finding = Finding::Fine;
-            comparison.contrast = if is_worse { Contrast::NewIsWorse } else { Contrast::Alike };
-            comparisons.push(comparison);
-        }
-    }
-
-    let mut timers = WatchTimers::default();
-    let new = faults[0].figures(true, percent.into());
-    let old = faults[0].figures(false, 10).into();
-    let mut reading = WatchReading { old, comparisons, ..WatchReading::default() };
-    (1..=seconds / 10).find_map(|look| {
-        reading.new = FailureRate { requests: new.requests * look, errors: new.errors * look };
-        reading.monotonic = Millis::from_secs(10 * look);
-        let healed_at = deployment.healing.as_ref().map(|healing| healing.at);
-        let now = deployment.watch.as_ref()?.concluded_at.max(healed_at).unwrap_or(Timestamp(0));
-        let later = now.plus(Millis::from_secs(70));
-        next_watch_step(tables, deployment, &rollout, &reading, &mut timers, later).unwrap()
-    })
+    Watcher::default().step(tables, deployment, fault, 140)
 }

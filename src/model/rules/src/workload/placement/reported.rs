@@ -56,6 +56,11 @@ impl Reported {
         }
     }
 
+    /// The targets that have an instance of any service.
+    pub fn targets(&self) -> RoaringBitmap {
+        self.0.values().fold(RoaringBitmap::new(), |all, service| all | &service.targets)
+    }
+
     /// The instances of one service, which are none if no target reports it.
     pub fn service(&self, name: &ServiceName) -> ReportedService {
         self.0.get(name).cloned().unwrap_or_default()

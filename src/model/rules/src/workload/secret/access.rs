@@ -290,6 +290,7 @@ pub(super) fn assigned_releases<T: ReadTables>(
 ) -> Result<BTreeSet<ReleaseId>, TablesError> {
     let retained = deployment.retained.iter().filter_map(|(release, _)| release.clone());
     let mut releases: BTreeSet<ReleaseId> = retained.chain(deployment.stable.clone()).collect();
+    releases.extend(deployment.recall.as_ref().map(|recall| recall.old.clone()));
     if let Some(head) =
         deployment.rollout.map(|id| tables.get::<RolloutHead>(&key(id.0))).transpose()?.flatten()
     {
