@@ -1,4 +1,4 @@
-//! Tests the watch after a switch, and the bakes that a small site and a fix wait for.
+//! Tests the watch, and the bakes that a small site and a fix wait for.
 
 use serde_json::Value;
 
@@ -18,6 +18,12 @@ fn wait_for_watch(client: &Client, state: &str) {
     client.wait_until(&format!("the watch is {state}"), |client| {
         deployment(client)["watch"]["state"] == state
     });
+}
+
+const BROKEN: Behavior = Behavior { failing: 1.0, ..GOOD };
+
+fn in_place(file: String) -> String {
+    file.replace("[service.web]", "[service.web]\nstart = 'in-place'")
 }
 
 /// Requests `path` from each instance whose release begins with `release`.
@@ -43,6 +49,21 @@ fn release_that_breaks_after_its_rollout_goes_back_by_itself() {
         let said = dev.ok(&command);
         assert!(said.contains("shop@2 was rolled back after it had all users"), "{said}");
     }
+    users.stop();
+}
+
+#[test]
+fn release_in_place_that_fails_its_users_goes_back_by_itself() {
+    require_root();
+    let (dev, mut shop) = Shop::on_targets(1);
+    let users = users(dev.gateway);
+    shop.push_changed(&dev, BROKEN, NO_BAKE, in_place);
+
+    wait_for_watch(&dev, "rolled-back");
+    dev.wait_until("it is rolled back", |dev| deployment(dev)["stable"] == "shop@1");
+    assert_all_get(&dev, &users, "shop 1");
+    let why = dev.ok(&["why", "r2"]);
+    assert!(why.contains("failures jumped with shop@2"), "{why}");
     users.stop();
 }
 
@@ -86,7 +107,7 @@ mod full {
     }
 
     #[test]
-    fn new_leader_finishes_a_recheck() {
+    fn new_leader_finishes_a_withdrawal() {
         require_root();
         let servers =
             Servers::start(Setup { runners: 1, agents: 1, gateway: true, ..Setup::default() });
@@ -100,8 +121,22 @@ mod full {
         wait_for_watch(&client, "comparing");
         servers.kill(leader);
         wait_for_watch(&client, "rolled-back");
-        assert_eq!(deployment(&client)["watch"]["rechecks"], 1);
+        assert_eq!(deployment(&client)["watch"]["rechecks"], 2);
         assert_all_get(&client, &users, "shop 1");
+        users.stop();
+    }
+
+    #[test]
+    fn release_that_was_deployed_at_night_goes_back_when_its_first_users_fail() {
+        require_root();
+        let (dev, mut shop) = Shop::on_targets(1);
+        shop.deploy(&dev, BROKEN, "bake = '0s'\nkeep_warm = '2s'");
+        wait_for_watch(&dev, "probation");
+        dev.wait_until("the old release has stopped", |dev| instances(dev).len() == 1);
+
+        let users = users(dev.gateway);
+        wait_for_watch(&dev, "rolled-back");
+        assert_all_get(&dev, &users, "shop 1");
         users.stop();
     }
 
@@ -115,8 +150,28 @@ mod full {
         shop.on_trial(&dev);
         control(&dev, "shop", "/break");
 
+        dev.wait_until("the release is cleared", |dev| {
+            deployment(dev)["watch"]["finding"] == "elsewhere"
+        });
+        control(&dev, "shop", "/recover");
         assert_eq!(shop.ended(&dev)["state"], "deployed");
-        wait_for_watch(&dev, "not-at-fault");
+        assert_all_get(&dev, &users, "shop 2");
+        users.stop();
+    }
+
+    #[test]
+    fn release_in_place_is_deployed_again_if_the_old_one_does_no_better() {
+        require_root();
+        let (dev, mut shop) = Shop::starting_with(BROKEN);
+        shop.push_changed(&dev, BROKEN, NO_BAKE, in_place);
+        shop.ended(&dev);
+        let users = users(dev.gateway);
+
+        dev.wait_until("it is deployed again", |dev| {
+            dev.try_get("/v1/rollouts/r4").is_some_and(|again| again["state"] == "deployed")
+        });
+        wait_for_watch(&dev, "alerted");
+        assert_eq!(deployment(&dev)["stable"], "shop@2");
         users.stop();
     }
 
@@ -145,34 +200,30 @@ mod full {
         control(&dev, "shop@2", "/queue/600");
         let crowd = Traffic::start(dev.gateway, HOST, 100);
 
-        dev.wait_until("it has lost most users", |dev| {
-            deployment(dev)["split"]["share"].as_f64() < Some(50.0)
-        });
-        assert_eq!(deployment(&dev)["split"]["share"], 5.0);
+        wait_for_watch(&dev, "comparing");
+        assert_eq!(deployment(&dev)["split"]["share"], 0.0);
         assert!(dev.ok(&["why", "r2"]).contains("go back now with `swell rollback shop"));
         control(&dev, "shop@2", "/queue/0");
         crowd.stop();
 
-        wait_for_watch(&dev, "held");
-        assert_eq!(deployment(&dev)["stable"], "shop@2");
+        wait_for_watch(&dev, "not-at-fault");
+        assert_all_get(&dev, &users, "shop 2");
         users.stop();
     }
 
     #[test]
-    fn release_that_is_fine_at_half_stays_there_until_a_person_decides() {
+    fn person_ends_a_withdrawal_that_has_outlasted_the_warm_time() {
         require_root();
         let (dev, mut shop) = Shop::on_targets(1);
         let users = users(dev.gateway);
         shop.deploy(&dev, GOOD, "bake = '0s'\nkeep_warm = '20s'");
-        control(&dev, "shop@2", "/break");
-        dev.wait_until("it has half of the load", |dev| deployment(dev)["split"]["share"] == 50.0);
-        control(&dev, "shop@2", "/recover");
-
-        wait_for_watch(&dev, "held");
-        assert_eq!(instances(&dev).len(), 2, "the old release outlasts its warm time");
+        control(&dev, "shop", "/break");
+        dev.wait_until("the old release runs in its place", |dev| {
+            let running = instances(dev);
+            running.len() == 1 && running[0].0.starts_with("shop@1")
+        });
         let status = dev.ok(&["status", "shop"]);
-        assert_eq!(status.matches("swell promote r2").count(), 1, "{status}");
-        assert!(!status.contains("of the traffic; "), "{status}");
+        assert!(status.contains("shop@2 is withdrawn for a moment"), "{status}");
         dev.ok(&["promote", "r2"]);
         assert_all_get(&dev, &users, "shop 2");
         users.stop();

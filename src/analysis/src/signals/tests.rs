@@ -2,10 +2,10 @@
 
 use super::SIGNALS;
 use crate::{
-    Arm, Context, Contrast, Count,
+    Arm, Context, Count,
     Ending::{self, Status},
     Familiarity, Finding, Judgment, Limits, Observation, Outcome, Recorder, Report, Route, Rules,
-    Severity, Shares, Symptom, Totals, User, Weight, contrast, examine,
+    Severity, Shares, Symptom, Totals, User, Weight, examine,
 };
 
 /// A request, with the answer that a test may change.
@@ -212,27 +212,4 @@ fn release_must_serve_some_asset_by_itself() {
     assert_eq!(severity(20, 20), Some(Severity::Pause));
     assert_eq!(severity(20, 0), Some(Severity::PauseAtEnd));
     assert_eq!(severity(19, 0), None);
-}
-
-#[test]
-fn contrast_finds_the_worse_release_with_many_users_or_with_two() {
-    for percent in [50, 90] {
-        for has_two_users in [false, true] {
-            let bake = Bake { percent, ..BUSY };
-            let when = |fails: fn(&Exchange) -> bool| {
-                let report = bake.report(|exchange| {
-                    ends(Status(500), fails)(exchange);
-                    if has_two_users {
-                        exchange.user = User(if exchange.is_new { 0 } else { 999_999 });
-                    }
-                });
-                contrast(&report, &bake.rules())
-            };
-
-            assert_eq!(when(is_new), Contrast::NewIsWorse);
-            assert_eq!(when(|exchange| !exchange.is_new), Contrast::OldIsWorse);
-            assert_eq!(when(|_| true), Contrast::Alike);
-            assert_eq!(when(|_| false), Contrast::Alike);
-        }
-    }
 }

@@ -35,8 +35,7 @@ const WORKER: &str = "[service.worker]\ncommand = ['bin/worker']";
 /// Lets the targets run what they are assigned, and the rollouts go on to their next bake.
 fn settle(deploy: &mut SecondDeploy) {
     if let Some(rollback) = deploy.world.deployment().rollback {
-        deploy.world.begin(rollback);
-        deploy.world.complete(rollback);
+        deploy.world.drive(rollback);
     }
     if deploy.head().state == RolloutState::RollingBack {
         deploy.world.drive(deploy.id);
@@ -117,7 +116,7 @@ fn migrated(file: &str) -> SecondDeploy {
 }
 
 fn in_place_file() -> String {
-    let file = text("waves = ['100%']\nmax_unavailable = '100%'");
+    let file = text("waves = [1, '100%']\nmax_unavailable = '100%'");
     file.replace("[service.web]", "[service.web]\nstart = 'in-place'")
 }
 
@@ -172,7 +171,7 @@ const CONVICTION: &str = "withdraw return(failures-ended) withdraw rollback";
 fn release_whose_failures_end_and_return_with_it_is_rolled_back_without_a_hold() {
     for fault in [Fault::Release, Fault::Hang] {
         let mut deploy = completed(4, "");
-        assert_eq!(all_steps(&mut deploy, Fault::None), "");
+        assert_eq!(all_steps(&mut deploy, Fault::None), "finish");
         assert_eq!(steps(&mut deploy, fault, 1), "withdraw");
         assert_eq!(deploy.traffic(), "0%");
         assert_eq!(steps(&mut deploy, fault, 1), "return(failures-ended)");
@@ -224,7 +223,7 @@ fn outage_and_surge_return_the_users_and_are_tested_at_most_twice() {
         for _ in 0..2 {
             assert_eq!(all_steps(&mut deploy, fault), "withdraw deepen return(elsewhere)");
             assert_eq!(deploy.traffic(), "100%");
-            assert_eq!(all_steps(&mut deploy, Fault::None), "recover");
+            assert_eq!(steps(&mut deploy, Fault::None, 1), "recover");
         }
         assert_eq!(all_steps(&mut deploy, fault), "withdrawals-used");
         assert_eq!(deploy.world.assigned(0).as_ref(), Some(&deploy.new));
@@ -236,7 +235,7 @@ fn two_short_outages_do_not_convict_a_release() {
     let mut deploy = completed(4, "");
     for _ in 0..2 {
         steps(&mut deploy, Fault::Outage, 1);
-        assert_eq!(all_steps(&mut deploy, Fault::None), "return(failures-ended) recover");
+        assert_eq!(steps(&mut deploy, Fault::None, 2), "return(failures-ended) recover");
     }
     assert_eq!(deploy.traffic(), "100%");
 }
@@ -279,7 +278,7 @@ fn migration_that_breaks_only_the_old_release_moves_everybody_forward() {
 
     deploy.world.complete(deploy.id);
     settle(&mut deploy);
-    assert_eq!(all_steps(&mut deploy, Fault::None), "recover");
+    assert_eq!(steps(&mut deploy, Fault::None, 1), "recover");
     assert_eq!(all_steps(&mut deploy, Fault::Release), "old-did-worse");
 }
 

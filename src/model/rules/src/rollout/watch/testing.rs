@@ -1,5 +1,7 @@
 //! Lets tests and the simulation show the watch a fault, without gateways.
 
+use std::collections::VecDeque;
+
 use swell_analysis::{HANG_US_MIN, Slot, Timeline};
 use swell_records::{
     cluster::Cluster,
@@ -56,25 +58,22 @@ impl Fault {
         if fails { 40 } else { 0 }
     }
 
-    /// The last minute, if the deployment has been as it is now all along.
-    fn reading(self, deployment: &Deployment) -> WatchReading {
+    /// Five seconds of the new release, of the old one, and of the callees.
+    fn slots(self, deployment: &Deployment) -> [Slot; 3] {
         let share = share_of_new(deployment);
-        let timeline = |users: u64, percent: u64, latency_us: u64| {
+        let slot = |users: u64, percent: u64, latency_us: u64| {
             let requests = if self == Self::Silence { 0 } else { SLOT_REQUESTS * users / 100 };
             let errors = requests * percent / 100;
-            let slot = Slot { requests, errors, weighted_us: requests * latency_us };
-            Timeline::from_iter(std::iter::repeat(slot))
+            Slot { requests, errors, weighted_us: requests * latency_us }
         };
         let percent = |is_new| self.percent(is_new, share, deployment.recall.is_some());
         let latency_us = if self == Self::Hang { HANG_US_MIN } else { 1000 };
         let of_callees = if self == Self::CalleeFlood && share > 0 { 40 } else { 0 };
-        WatchReading {
-            new: timeline(share, percent(true), latency_us),
-            old: timeline(100 - share, percent(false), 1000),
-            callees: timeline(100, of_callees, 1000),
-            has_many_sources: true,
-            ..WatchReading::default()
-        }
+        [
+            slot(share, percent(true), latency_us),
+            slot(100 - share, percent(false), 1000),
+            slot(100, of_callees, 1000),
+        ]
     }
 }
 
@@ -95,8 +94,8 @@ fn share_of_new(deployment: &Deployment) -> u64 {
 pub struct Watcher {
     timers: WatchTimers,
     elapsed: Millis,
-    /// What the gateways still report of the time before the last step.
-    last: Option<WatchReading>,
+    /// What the gateways have measured, newest first.
+    slots: VecDeque<[Slot; 3]>,
 }
 
 impl Watcher {
@@ -111,13 +110,17 @@ impl Watcher {
         let rollout: RolloutHead = tables.get(&key(deployment.open_watch()?.rollout.0)).unwrap()?;
         let began = Cluster::load(tables).unwrap().clock.real();
         (0..=seconds / 5).find_map(|look| {
-            let mut reading = fault.reading(deployment);
-            let before = self.last.replace(reading.clone());
-            if look == 0 {
-                reading = before.unwrap_or(reading);
-            }
+            self.slots.push_front(fault.slots(deployment));
             self.elapsed.0 += 5000;
-            reading.monotonic = self.elapsed;
+            let timeline = |of: usize| Timeline::from_iter(self.slots.iter().map(|all| all[of]));
+            let reading = WatchReading {
+                new: timeline(0),
+                old: timeline(1),
+                unserved: Timeline::default(),
+                callees: timeline(2),
+                has_many_sources: true,
+                monotonic: self.elapsed,
+            };
             let now = began.plus(Millis::from_secs(5 * look));
             next_watch_step(tables, deployment, &rollout, &reading, &mut self.timers, now).unwrap()
         })
