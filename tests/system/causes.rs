@@ -1,5 +1,5 @@
-//! Tests that a rollout finds the errors that only its new release prints, and shows them only to
-//! people who may read the service's logs.
+//! Tests that a rollout finds broken workers and the errors that began with it, and shows those
+//! only to people who may read the service's logs.
 
 mod full;
 
@@ -92,7 +92,7 @@ fn worker_that_raises_a_new_error_is_paused_and_explained_to_developers_only() {
     repo.write("swell.toml", &format!("{WORKER_FILE}bake = '10s'"));
     repo.write("worker.py", &WORKER.replace("\"tax_region\": 19", "\n"));
     let rollout = deploy(&dev, &repo, "r2");
-    assert!(rollout["paused"]["why"].to_string().contains("stack trace"), "{rollout:#}");
+    assert!(rollout["paused"]["why"].to_string().contains("new error"), "{rollout:#}");
 
     let why = why_with_errors(&dev, "r2");
     assert!(why.contains("KeyError: 'tax_region'   (worker.py, line 15)"), "{why}");
@@ -100,4 +100,36 @@ fn worker_that_raises_a_new_error_is_paused_and_explained_to_developers_only() {
 
     let seen = seen_by_viewer(&dev, "r2");
     assert!(seen.contains("printed new errors") && !seen.contains("tax_region"), "{seen}");
+}
+
+/// A worker whose jobs take CPU time. It gets none if the file `queue` names another queue.
+const BUSY_WORKER: &str = r#"
+import time
+while True:
+    if open("queue").read() == "mail":
+        until = time.process_time() + 0.02
+        while time.process_time() < until:
+            pass
+        print("INFO job done", flush=True)
+    time.sleep(0.25)
+"#;
+
+#[test]
+fn worker_that_takes_no_jobs_is_paused() {
+    require_root();
+    let dev = Dev::start(1);
+    let repo = create_shop(&dev);
+    let file = WORKER_FILE.replace("cp worker.py", "cp worker.py queue");
+    repo.write("worker.py", BUSY_WORKER).write("queue", "mail");
+    repo.write("swell.toml", &format!("{file}bake = '0s'"));
+    assert_eq!(deploy(&dev, &repo, "r1")["state"], "deployed");
+    dev.wait_until("the old worker has worked for half a minute", |client| {
+        let logs = client.ok(&["logs", "shop", "--env", "production", "--tail", "200"]);
+        logs.matches("job done").count() >= 110
+    });
+
+    repo.write("swell.toml", &format!("{file}bake = '15s'")).write("queue", "mails");
+    let rollout = deploy(&dev, &repo, "r2");
+    let why = rollout["paused"]["why"].to_string();
+    assert!(why.contains("service jobs of shop@2 has shown no work"), "{rollout:#}");
 }

@@ -32,7 +32,7 @@
 //!    ├─ Sweep             deletes content that no record refers to
 //!    ├─ Bundles           merges the bundles of hosted repositories
 //!    ├─ FailingRequests   records which deployments fail their users' requests
-//!    ├─ NewErrors         stores the errors that only a rollout's new release prints
+//!    ├─ NewErrors         stores the errors that began with a rollout
 //!    ├─ Watch             looks into failures that rise after a switch or a flag's change
 //!    ├─ Calendar          advances freeze windows, queues scheduled tasks, assigns runs to targets
 //!    ├─ Attachments       attaches the deployments that a restore found unchanged

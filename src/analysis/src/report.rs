@@ -2,7 +2,7 @@
 
 pub(crate) mod routes;
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use crate::{
     histogram::{bucket_of, latency_of},
     report::routes::{Examples, RouteReport, Routes},
     route::Route,
-    source::{Quota, Source},
+    source::{Quota, SERVED_FACTOR, Source, client_of},
     split::{Arm, Shares, Side, User},
     totals::{Figures, Totals},
 };
@@ -210,6 +210,29 @@ impl Report {
             Arm::Rest => &self.rest,
         };
         totals.unweighted().requests
+    }
+
+    /// The new release's failed requests, including those that decisions ignore.
+    pub fn all_new_failures(&self) -> u64 {
+        self.new.unweighted().errors
+    }
+
+    /// The new release's requests by client, where clients that one person may have invented are
+    /// one. The keys mean nothing, but stay the same during a rollout. The key `None` has the
+    /// ignored requests, and what a client outside the sample may have sent.
+    pub fn new_requests_by_client(&self) -> BTreeMap<Option<u64>, u64> {
+        let mut clients: BTreeMap<Option<u64>, u64> = BTreeMap::new();
+        for (user, mix) in self.new_mix.iter() {
+            clients.entry(Some(client_of(user))).or_default().merge(mix.requests);
+        }
+
+        let mut unknown = self.all_requests(Arm::New).saturating_sub(self.new.requests);
+        if self.new_mix.is_full() {
+            let busiest = clients.values().copied().max().unwrap_or(0);
+            unknown.merge(busiest.saturating_mul(SERVED_FACTOR.into()));
+        }
+        clients.insert(None, unknown);
+        clients
     }
 
     /// Adds the report of another gateway. The order matters only for which routes are kept, if

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ending::Class;
+use crate::{ending::Class, split::User};
 
 pub(crate) const SOURCES: usize = 256;
 
@@ -21,7 +21,7 @@ const MANY: u32 = 8;
 const PERIOD_SECONDS: u64 = 300;
 
 /// Users differ widely in how much they ask for, so the bound on served requests is looser.
-const SERVED_FACTOR: u32 = 3;
+pub(crate) const SERVED_FACTOR: u32 = 3;
 const SERVED_MIN: u32 = 20;
 
 /// One of 256 groups of addresses. All gateways group alike, and a group identifies nobody.
@@ -38,6 +38,15 @@ impl Source {
         // Fibonacci hashing, which spreads neighboring addresses evenly.
         Self((network.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8)
     }
+}
+
+/// The most places that one source takes in a sample of users.
+pub(crate) const PLACES_PER_SOURCE: u64 = 2;
+
+/// The source behind a key in a sample of users, or the user itself if sources are not bounded.
+pub(crate) fn client_of(sampled: User) -> u64 {
+    let is_pooled = sampled.0 < PLACES_PER_SOURCE << u8::BITS;
+    if is_pooled { sampled.0 % SOURCES as u64 } else { sampled.0 }
 }
 
 /// A set of sources.

@@ -17,7 +17,8 @@ use utoipa::ToSchema;
 /// Finding that did not stop a rollout.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RolloutWarningView {
-    /// Stable name of the signal: `cpu`, `memory`, `errors` or `connection-errors`.
+    /// Stable name of the signal: `cpu`, `memory`, `errors`, `connection-errors`, `idle` or
+    /// `less-work`.
     pub kind: String,
     /// Name of the service.
     pub service: String,
@@ -37,7 +38,7 @@ impl RolloutWarningView {
     }
 }
 
-/// Errors that the new release of a rollout printed, and the old release did not.
+/// Errors that began with a rollout, in its new release or in the old one.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct NewErrorsView {
     /// Up to eight errors. Stack traces and frequent errors come first.
@@ -54,20 +55,29 @@ pub struct NewErrorView {
     /// Innermost frame of the application's own code, such as `shop/tax.py, line 41`. Null for an
     /// error without a stack trace.
     pub location: Option<String>,
-    /// Number of occurrences. In a large fleet, only a sample of the targets is counted.
+    /// Number of occurrences in the new release. In a large fleet, only a sample of the targets is
+    /// counted.
     pub count: u64,
+    /// Number of occurrences in the old release, all of them since the rollout started.
+    #[serde(default)]
+    #[schema(required)]
+    pub old_count: u64,
 }
 
 /// Describes a finding about the release `new`.
 pub fn sentence(ProcessEvidence { service, symptom }: &ProcessEvidence, new: &str) -> String {
     let finding = match *symptom {
         ProcessSymptom::Errors { count } => {
-            format!(
-                "keeps printing a stack trace that the old release did not print ({count} times)"
-            )
+            format!("prints a new error for a large share of its requests or jobs ({count} times)")
         }
         ProcessSymptom::ConnectionErrors { count } => format!(
-            "keeps printing a connection error ({count} times), which may be an outage of another system"
+            "keeps printing a new error ({count} times), which may be an outage of another system"
+        ),
+        ProcessSymptom::Idle { within } => {
+            format!("has shown no work for {within}, although its old release had jobs to do")
+        }
+        ProcessSymptom::LessWork { percent } => format!(
+            "shows {percent}% of the old release's work, by its output or its CPU time; check that it takes jobs"
         ),
         ProcessSymptom::Cpu { percent } => format!(
             "needs at least {:.1} times the old release's CPU time for each request",
@@ -86,10 +96,11 @@ pub fn sentence(ProcessEvidence { service, symptom }: &ProcessEvidence, new: &st
 /// What to do about a rollout that is paused for `evidence`.
 pub fn hint(evidence: &ProcessEvidence, rollout: &RolloutHead) -> String {
     format!(
-        "service {} of {} still runs on the changed targets; `swell abort {id}` takes it back, \
-         and `swell promote {id}` accepts it",
+        "check service {} with `swell logs {} --env {}`; `swell abort {id}` ends the rollout, \
+         and `swell promote {id}` accepts the release",
         evidence.service,
-        rollout.release,
+        rollout.pipeline,
+        rollout.environment,
         id = rollout.id
     )
 }
@@ -113,6 +124,8 @@ pub fn event_sentence(event: &Event) -> Option<String> {
     let symptoms = [
         ProcessSymptom::Errors { count },
         ProcessSymptom::ConnectionErrors { count },
+        ProcessSymptom::Idle { within: Millis(number(DataKey::DurationMs)) },
+        ProcessSymptom::LessWork { percent: number(DataKey::Percent) },
         ProcessSymptom::Cpu { percent: number(DataKey::Percent) },
         ProcessSymptom::Memory {
             bytes: number(DataKey::SizeBytes),

@@ -1,4 +1,4 @@
-//! Stores the errors that only a rollout's new release prints. This actor is separate from the
+//! Stores the errors that began with a rollout, in either release. This actor is separate from the
 //! rollout's, so that a rollback never waits for it, and so that it can go on after the rollout.
 //! The errors go to the content store, and only their digest enters the Raft log.
 
@@ -17,13 +17,20 @@ use swell_records::{
 };
 use swell_rules::rollout::{
     Stage,
-    processes::{Sample, is_observed, new_errors},
+    processes::{Sample, is_observed, new_errors, observed_late},
 };
 use swell_system::backoff::Backoff;
 use swell_values::{digest::Digest, ids::RolloutId};
 use swell_wire::processes::NewError;
 
 const RUN_EVERY: Duration = Duration::from_millis(500);
+
+/// Interval at which all deployments are searched for older rollouts whose errors matter again.
+const SEARCH_EVERY: Duration = Duration::from_secs(3);
+
+/// How long such a rollout is followed once it is no longer found. It may have been rolled back
+/// before its agents were asked.
+const FOLLOWED_FOR: Duration = Duration::from_secs(60);
 
 /// The most rollouts that are handled in one run. Those that have waited longest come first.
 const ROLLOUTS_MAX: usize = 64;
@@ -37,7 +44,9 @@ const RECORD_DELAYS: Backoff = Backoff::new(Duration::from_millis(500), Duration
 #[derive(Default)]
 pub(crate) struct NewErrorsTask {
     rollouts: BTreeMap<RolloutId, Option<Collector>>,
-    has_read_history: bool,
+    /// The rollouts of [`observed_late`], each with the time at which it was last found.
+    late: BTreeMap<RolloutId, Instant>,
+    searched_at: Option<Instant>,
 }
 
 /// Collects the errors during one stage of a rollout.
@@ -47,7 +56,8 @@ struct Collector {
     ask_delays: Backoff,
     record_at: Instant,
     record_delays: Backoff,
-    /// The length of the longest list so far. A longer list is recorded at once.
+    /// The most errors in a list so far, counted once for each release that printed them. A list
+    /// with more is recorded at once.
     most_errors: usize,
 }
 
@@ -88,20 +98,24 @@ impl NewErrorsTask {
     ) -> Result<BTreeMap<RolloutId, RolloutHead>, ReconcileError> {
         let view = context.node.view();
         let mut ids = OpenRollout::all(&view)?;
-        if !self.has_read_history {
+        if self.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_EVERY) {
+            let is_first = self.searched_at.replace(Instant::now()).is_none();
+            self.late.retain(|_, found_at| found_at.elapsed() < FOLLOWED_FOR);
             view.for_each(Scan::all(), |deployment: Deployment| {
-                ids.extend(deployment.history.first().map(|past| past.rollout));
+                let last = deployment.history.first().filter(|_| is_first);
+                ids.extend(last.map(|past| past.rollout));
+                let late = observed_late(&deployment, context.node.now());
+                self.late.extend(late.map(|id| (id, Instant::now())));
             })?;
-            self.has_read_history = true;
         }
-        for id in ids {
+        for id in ids.into_iter().chain(self.late.keys().copied()) {
             self.rollouts.entry(id).or_default();
         }
 
         let mut heads = BTreeMap::new();
         for id in self.rollouts.keys() {
             if let Some(head) = view.get::<RolloutHead>(&key(id.0))?
-                && is_observed(&head, context.node.now())
+                && (is_observed(&head, context.node.now()) || self.late.contains_key(id))
             {
                 heads.insert(*id, head);
             }
@@ -131,13 +145,17 @@ impl Collector {
         self.ask_at = Instant::now() + self.ask_delays.next_delay();
         let Some(sample) = Sample::of(&context.node.view(), &head)? else { return Ok(()) };
         let reports = context.sessions.poll_processes(&sample.query, &sample.targets).await;
-        let Some(errors) = new_errors(&sample, &reports) else { return Ok(()) };
+        let started_ago = context.node.now().since(head.started_at.unwrap_or(head.created_at));
+        let Some(errors) = new_errors(&sample, &reports, started_ago) else { return Ok(()) };
 
         // The target that printed an error may be gone, which must not erase the explanation.
-        let may_erase = head.state.is_forward() && reports.len() == sample.targets.len();
-        let is_due = errors.len() > self.most_errors || self.record_at <= Instant::now();
+        let is_running = head.state.is_forward() && head.paused.is_none();
+        let may_erase = is_running && reports.len() == sample.targets.len();
+        let counts = errors.iter().flat_map(|error| [error.count, error.old_count]);
+        let printed = counts.filter(|count| *count > 0).count();
+        let is_due = printed > self.most_errors || self.record_at <= Instant::now();
         if is_due && (may_erase || !errors.is_empty()) {
-            self.most_errors = self.most_errors.max(errors.len());
+            self.most_errors = self.most_errors.max(printed);
             self.record(context, &head, &errors).await?;
         }
         Ok(())

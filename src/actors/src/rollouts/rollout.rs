@@ -31,7 +31,6 @@ use swell_rules::rollout::{
     decide::{
         Conditions, Cooldown, awaits_members, next, next_due, promotion_step, start_or_reject,
     },
-    processes::is_baking,
 };
 use swell_values::{digest::Digest, ids::RolloutId, units::Millis};
 use swell_wire::interfaces::ProposeError;
@@ -51,8 +50,7 @@ pub(crate) struct RolloutReconciler {
     cooldown: Option<Cooldown>,
     /// None while there is nothing to check.
     checks: Option<Checks>,
-    /// None outside a bake.
-    processes: Option<ProcessCheck>,
+    processes: ProcessCheck,
 }
 
 /// The next step, as derived from the current state.
@@ -69,7 +67,13 @@ enum Step {
 
 impl RolloutReconciler {
     pub fn new(id: RolloutId) -> Self {
-        Self { id, clock: StageClock::default(), cooldown: None, checks: None, processes: None }
+        Self {
+            id,
+            clock: StageClock::default(),
+            cooldown: None,
+            checks: None,
+            processes: ProcessCheck::default(),
+        }
     }
 
     /// Returns the action that follows from the checks of the current step. `now` is from a
@@ -97,19 +101,16 @@ impl RolloutReconciler {
         now: Millis,
     ) -> Result<Option<RolloutAction>, TablesError> {
         let head: Option<RolloutHead> = context.node.view().get(&key(self.id.0))?;
-        let kept = self.processes.take();
-        let Some(head) = head.filter(is_baking) else { return Ok(None) };
+        let Some(head) = head else { return Ok(None) };
 
         let elapsed = self.clock.elapsed(&head, now);
         let requests =
             self.checks.as_ref().map(|checks| checks.requests.clone()).unwrap_or_default();
-        let kept = kept.filter(|check| check.stage == Stage::of(&head));
-        let check = self.processes.insert(kept.unwrap_or_else(|| ProcessCheck::new(&head)));
-        check.next(context, head, elapsed, requests).await
+        self.processes.next(context, head, elapsed, requests).await
     }
 
     fn takes_readings(&self) -> bool {
-        self.checks.is_some() || self.processes.as_ref().is_some_and(ProcessCheck::is_active)
+        self.checks.is_some() || self.processes.is_active()
     }
 
     /// Like [`RolloutReconciler::step`], but skips the decision during a cooldown. The rollout's

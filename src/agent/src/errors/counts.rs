@@ -18,9 +18,6 @@ const MESSAGES_MAX: usize = 4;
 /// Number of words that stand in for the origin of an error without a stack trace.
 const ORIGIN_WORDS: usize = 4;
 
-/// A longer gap between two occurrences begins a new streak.
-const STREAK_GAP: Millis = Millis::from_secs(120);
-
 /// The errors so far, of at most [`ERROR_KINDS_MAX`] kinds.
 #[derive(Debug, Default)]
 pub(crate) struct ErrorCounts(BTreeMap<ErrorKind, Counted>);
@@ -28,7 +25,18 @@ pub(crate) struct ErrorCounts(BTreeMap<ErrorKind, Counted>);
 #[derive(Debug)]
 struct Counted {
     error: PrintedError,
+    first_at: Timestamp,
     last_at: Timestamp,
+}
+
+impl Counted {
+    fn as_of(&self, now: Timestamp) -> PrintedError {
+        PrintedError {
+            first_ago: Some(now.since(self.first_at)),
+            last_ago: now.since(self.last_at),
+            ..self.error.clone()
+        }
+    }
 }
 
 impl ErrorCounts {
@@ -39,7 +47,7 @@ impl ErrorCounts {
             self.make_room();
         }
 
-        let Counted { error, last_at } = self.0.entry(kind).or_insert_with(|| {
+        let Counted { error, last_at, .. } = self.0.entry(kind).or_insert_with(|| {
             let location = occurrence.frame.map(|frame| frame.source);
             let error = PrintedError {
                 kind,
@@ -47,22 +55,13 @@ impl ErrorCounts {
                 is_connection_error: occurrence.is_connection_error,
                 count: 0,
                 first_after: at.since(started_at),
+                first_ago: None,
                 last_ago: Millis(0),
-                streak_count: 0,
-                streak: Millis(0),
             };
-            Counted { error, last_at: at }
+            Counted { error, first_at: at, last_at: at }
         });
 
-        let gap = at.since(*last_at);
-        if gap > STREAK_GAP {
-            error.streak_count = 0;
-            error.streak = Millis(0);
-        } else {
-            error.streak.0 += gap.0;
-        }
         error.count += 1;
-        error.streak_count += 1;
         *last_at = at.max(*last_at);
     }
 
@@ -73,12 +72,28 @@ impl ErrorCounts {
 
     /// The most frequent errors that resemble none of `known`, stack traces first.
     pub fn except(&self, known: &[ErrorKind], now: Timestamp) -> Vec<PrintedError> {
-        let mut errors = Vec::new();
-        for Counted { error, last_at } in self.0.values() {
-            if !known.iter().any(|kind| kind.resembles(error.kind)) {
-                errors.push(PrintedError { last_ago: now.since(*last_at), ..error.clone() });
-            }
-        }
+        self.most_frequent(now, |own| !known.iter().any(|kind| kind.resembles(own)))
+    }
+
+    /// The most frequent errors that resemble one of `others`, stack traces first.
+    pub fn among(&self, others: &[PrintedError], now: Timestamp) -> Vec<PrintedError> {
+        self.most_frequent(now, |own| others.iter().any(|other| other.kind.resembles(own)))
+    }
+
+    /// The errors whose first occurrence is the most recent.
+    pub fn latest(&self, now: Timestamp) -> Vec<PrintedError> {
+        let mut all = Vec::from_iter(self.0.values());
+        all.sort_by_key(|one| Reverse(one.first_at));
+        all.iter().take(NEW_ERRORS_MAX).map(|one| one.as_of(now)).collect()
+    }
+
+    fn most_frequent(
+        &self,
+        now: Timestamp,
+        is_wanted: impl Fn(ErrorKind) -> bool,
+    ) -> Vec<PrintedError> {
+        let wanted = self.0.values().filter(|one| is_wanted(one.error.kind));
+        let mut errors = Vec::from_iter(wanted.map(|one| one.as_of(now)));
         errors.sort_by_key(|error| Reverse((error.example.is_trace(), error.count)));
         errors.truncate(NEW_ERRORS_MAX);
         errors
@@ -99,7 +114,7 @@ impl ErrorCounts {
 
         let parts: Vec<Counted> = siblings.iter().filter_map(|kind| self.0.remove(kind)).collect();
         let count = parts.iter().map(|part| part.error.count).sum();
-        if let Some(mut merged) = parts.into_iter().min_by_key(|part| part.error.first_after) {
+        if let Some(mut merged) = parts.into_iter().min_by_key(|part| part.first_at) {
             merged.error.kind = any_message;
             merged.error.count = count;
             self.0.insert(any_message, merged);

@@ -54,6 +54,9 @@ pub(crate) struct Scanner {
     state: State,
     open: Occurrence,
     other_lines: u32,
+    /// How many of `other_lines` are entries of their own, unless another frame follows them.
+    other_entries: u64,
+    entries: u64,
     previous: String,
     found: Vec<Occurrence>,
 }
@@ -63,7 +66,10 @@ impl Scanner {
     pub fn read(&mut self, line: &str) -> Vec<Occurrence> {
         let line = without_colors(line.trim_end());
         match Entry::parse(&line) {
-            Some(entry) => self.found.extend(error_of(&entry)),
+            Some(entry) => {
+                self.entries += 1;
+                self.found.extend(error_of(&entry));
+            }
             None => self.read_text(&line),
         }
         std::mem::take(&mut self.found)
@@ -75,6 +81,12 @@ impl Scanner {
             self.finish();
         }
         std::mem::take(&mut self.found)
+    }
+
+    /// The number of log entries that were completed since the last call. An error is one entry,
+    /// with its whole stack trace. So is each other line that is not indented.
+    pub fn take_entries(&mut self) -> u64 {
+        std::mem::take(&mut self.entries)
     }
 
     fn read_text(&mut self, line: &str) {
@@ -117,7 +129,7 @@ impl Scanner {
             self.open.set_message(line);
             self.state = State::AfterTraceback;
         } else if !line.starts_with(' ') {
-            self.skip_line();
+            self.skip_line(line);
         }
     }
 
@@ -134,7 +146,7 @@ impl Scanner {
             // Details within a trace, such as the fields and the cause of a Node error.
             self.open.is_connection_error |=
                 headline::error_in(line).is_some_and(headline::is_connection_error);
-            self.skip_line();
+            self.skip_line(line);
         } else {
             self.read_message(line);
         }
@@ -154,10 +166,11 @@ impl Scanner {
             self.begin(State::Candidate, &message);
         } else if line.contains("Warning: ") || line.starts_with("Trace: ") {
             self.finish();
+            self.entries += 1;
         } else if may_be_exception && line.contains(' ') && !awaits_frames {
             self.begin(State::Candidate, line);
         } else {
-            self.skip_line();
+            self.skip_line(line);
         }
     }
 
@@ -171,6 +184,7 @@ impl Scanner {
             self.state = State::Stated;
         }
         self.other_lines = 0;
+        self.other_entries = 0;
     }
 
     /// Forgets the error line just before an exception, because both report one failure.
@@ -180,7 +194,8 @@ impl Scanner {
         }
     }
 
-    fn skip_line(&mut self) {
+    fn skip_line(&mut self, line: &str) {
+        self.other_entries += u64::from(!line.starts_with([' ', '\t', '}']));
         self.other_lines += 1;
         if self.other_lines > OTHER_LINES_MAX {
             self.finish();
@@ -198,6 +213,8 @@ impl Scanner {
         if matches!(self.state, State::Stated | State::Cause | State::AfterTraceback) {
             self.found.push(error);
         }
+        self.entries += u64::from(self.state != State::Idle);
+        self.entries += std::mem::take(&mut self.other_entries);
         self.state = State::Idle;
         self.other_lines = 0;
     }

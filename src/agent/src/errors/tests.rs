@@ -116,6 +116,19 @@ fn each_format_gives_its_message_and_the_innermost_own_frame() {
 }
 
 #[test]
+fn stack_trace_does_not_count_as_many_lines_of_work() {
+    for (output, _) in FORMATS {
+        let mut scanner = Scanner::default();
+        for line in format!("{output}\nINFO job 1 done\n").repeat(10).lines() {
+            scanner.read(line);
+        }
+        scanner.flush();
+        let entries = scanner.take_entries();
+        assert!((20..=30).contains(&entries), "{entries}: {output}");
+    }
+}
+
+#[test]
 fn ordinary_output_has_no_errors() {
     let output = r#"INFO retrying after TimeoutError: slow
 10.0.0.1 - - "GET /ERROR HTTP/1.1" 404 "KeyError: x"

@@ -13,6 +13,7 @@
 //! - `logs`: filters and pages the output of a deployment
 //! - `monitor`: the errors, CPU time and memory of each release's processes
 //! - `usage`: the last minute's CPU and memory of each service
+//! - `work`: the lines and CPU time of a service, in total and in its last minutes
 //! - `console`: a task attempt's output and input, for users who watch it
 //! - `failure_details`: the details that are kept of a failure
 
@@ -30,3 +31,4 @@ pub(crate) mod run_lines;
 mod usage;
 mod warnings;
 pub(crate) mod watch;
+mod work;

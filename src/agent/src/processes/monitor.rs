@@ -1,6 +1,6 @@
-//! Follows the output of all instances to count their errors, and reads their use of CPU and
-//! memory. The counts outlive the processes, so that a release can be compared with one that it
-//! replaced, and explained after its rollback. They are kept in memory only.
+//! Follows the output of all instances to count their errors and their work, and reads their use
+//! of CPU and memory. The counts outlive the processes, so that a release can be compared with one
+//! that it replaced, and explained after its rollback. They are kept in memory only.
 
 use std::{
     collections::BTreeMap,
@@ -15,6 +15,7 @@ use super::{
     kept_output::kept_dir,
     run_lines::{ReadLine, RunLines},
     usage::{Reading, UsageSamples},
+    work::WorkHistory,
 };
 use crate::{
     errors::{counts::ErrorCounts, scanner::Scanner},
@@ -31,6 +32,7 @@ use swell_wire::{
     history::{Usage, UsageQuery},
     processes::{
         ProcessQuery, ProcessReport, ProcessUsage, REPORTED_PROCESSES_MAX, REPORTED_SERVICES_MAX,
+        Work,
     },
     service_logs::LogPosition,
 };
@@ -62,7 +64,13 @@ pub(crate) struct Monitor {
 struct MonitoredRelease {
     id: ReleaseId,
     running: BTreeMap<u64, Process>,
-    errors: BTreeMap<ServiceName, ErrorCounts>,
+    services: BTreeMap<ServiceName, MonitoredService>,
+}
+
+#[derive(Default)]
+struct MonitoredService {
+    errors: ErrorCounts,
+    work: WorkHistory,
 }
 
 struct Process {
@@ -78,6 +86,9 @@ struct Process {
     cgroup: Option<Cgroup>,
     /// Its CPU time at the last sample, in microseconds.
     sampled_cpu_us: Option<u64>,
+    /// Its run time and CPU time when its work was last taken. None until its output has been read
+    /// to the end once.
+    counted: Option<Work>,
     position: Option<LogPosition>,
     /// The scanners of standard output and standard error, each with the time of its last line.
     streams: [(Scanner, Timestamp); 2],
@@ -103,6 +114,7 @@ impl Monitor {
             started_at: Timestamp(unix_ms()),
             cgroup: None,
             sampled_cpu_us: None,
+            counted: None,
             position: None,
             streams: Default::default(),
         });
@@ -126,19 +138,24 @@ impl Monitor {
         let Some(releases) = deployments.get_mut(folder) else { return report };
         read_releases(releases);
 
+        let now = Timestamp(unix_ms());
         if let Some(old) = releases.iter().find(|release| release.id == query.old) {
-            for (name, errors) in &old.errors {
+            for (name, MonitoredService { errors, work }) in &old.services {
                 let service = report.services.entry(name.clone()).or_default();
                 service.is_old_running = old.running.values().any(|one| one.service == *name);
                 service.old_usage = old.usage(name);
                 service.old_errors = Some(errors.kinds());
+                service.latest_old_errors = errors.latest(now);
+                service.old_work = Some(work.report());
             }
         }
         if let Some(new) = releases.iter().find(|release| release.id == query.new) {
-            for (name, errors) in &new.errors {
+            for (name, MonitoredService { errors, work }) in &new.services {
                 let service = report.services.entry(name.clone()).or_default();
                 let known = service.old_errors.as_deref().unwrap_or_default();
-                service.new_errors = Some(errors.except(known, Timestamp(unix_ms())));
+                service.new_errors = Some(errors.except(known, now));
+                service.shared_errors = errors.among(&service.latest_old_errors, now);
+                service.new_work = Some(work.report());
                 service.new_usage = new.usage(name);
             }
         }
@@ -195,10 +212,12 @@ impl Monitor {
 
 /// Reads the new output of a deployment, and forgets what has ended.
 fn read_releases(releases: &mut Vec<MonitoredRelease>) {
-    for MonitoredRelease { running, errors, .. } in releases.iter_mut() {
+    for MonitoredRelease { running, services, .. } in releases.iter_mut() {
         running.retain(|_, process| {
             let had_shim = process.shim.exists();
-            process.read(errors.entry(process.service.clone()).or_default(), had_shim);
+            let service = services.entry(process.service.clone()).or_default();
+            let is_at_end = process.read(&mut service.errors, had_shim);
+            service.work.add(process.take_work(is_at_end), Instant::now());
             had_shim
         });
     }
@@ -213,7 +232,7 @@ fn read_releases(releases: &mut Vec<MonitoredRelease>) {
 
 impl MonitoredRelease {
     fn new(id: ReleaseId) -> Self {
-        Self { id, running: BTreeMap::new(), errors: BTreeMap::new() }
+        Self { id, running: BTreeMap::new(), services: BTreeMap::new() }
     }
 
     fn usage(&self, service: &ServiceName) -> Vec<ProcessUsage> {
@@ -223,7 +242,8 @@ impl MonitoredRelease {
 }
 
 impl Process {
-    fn read(&mut self, errors: &mut ErrorCounts, has_shim: bool) {
+    /// Scans the new output, and returns whether that was all of it.
+    fn read(&mut self, errors: &mut ErrorCounts, has_shim: bool) -> bool {
         let now = Timestamp(unix_ms());
         let dir = if has_shim { self.shim.clone() } else { kept_dir(&self.folder, &self.shim) };
 
@@ -241,7 +261,7 @@ impl Process {
 
             bytes += line.weight();
             if bytes >= READ_BYTES_MAX {
-                return;
+                return false;
             }
         }
 
@@ -252,6 +272,23 @@ impl Process {
                 }
             }
         }
+        true
+    }
+
+    /// The work since the last call. What the first reading finds is left out: that is the start of
+    /// a new process, or the past of an adopted one.
+    fn take_work(&mut self, is_at_end: bool) -> Work {
+        let lines = self.streams.iter_mut().map(|(scanner, _)| scanner.take_entries()).sum();
+        let cpu_us = self.cgroup.as_ref().and_then(Cgroup::cpu_us);
+        let cpu_us = cpu_us.unwrap_or(self.counted.unwrap_or_default().cpu_us);
+        let now =
+            Work { time: Millis(self.started.elapsed().as_millis() as u64), lines: 0, cpu_us };
+
+        let work = self.counted.map(|before| Work { lines, ..now.since(before) });
+        if is_at_end || self.counted.is_some() {
+            self.counted = Some(now);
+        }
+        work.unwrap_or_default()
     }
 
     /// Adds this process to the reading of its service, unless it has ended. Its first sample has

@@ -4,12 +4,9 @@ use crate::{
     ending::Class,
     observation::Observation,
     report::Failures,
-    source::{Quota, Source},
+    source::{PLACES_PER_SOURCE, Quota, Source},
     split::{Side, User},
 };
-
-/// The most places that one source takes in a sample of users.
-const PLACES_PER_SOURCE: u64 = 2;
 
 /// An exchange that is ready to be counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -37,7 +37,7 @@ pub enum EvidenceView {
     Traffic { watched_ms: u64, shadow: bool },
     /// A gateway stopped sending traffic to the new release after consecutive failed requests.
     Fuse { gateway: String, service: String },
-    /// The processes of a service look worse. `signal` is `errors`, `cpu` or `memory`.
+    /// The processes of a service look worse. `signal` is `errors`, `idle`, `cpu` or `memory`.
     Process { service: String, signal: String },
     /// The watch compared with the time before the rollout. `finding` is a name such as
     /// `failures-returned` or `migration-broke-both`, and `migration` the id of that task's run.

@@ -123,7 +123,7 @@ pub struct RolloutView {
     /// Findings about the release's processes that did not stop the rollout.
     #[serde(default)]
     pub warnings: Vec<RolloutWarningView>,
-    /// Whether the release printed errors that the old release did not. `/v1/rollouts/{id}/errors`
+    /// Whether a release printed errors that began with the rollout. `/v1/rollouts/{id}/errors`
     /// lists them.
     #[serde(default)]
     pub has_new_errors: bool,

@@ -70,18 +70,17 @@ async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
         deployments.extend(accessories.view.items.into_iter().map(|one| one.deployment));
     }
 
+    let mut explanations = Vec::new();
+    for deployment in &deployments {
+        let errors = NewErrors::behind_trouble(&client, deployment).await;
+        explanations.push(health::explanation(deployment, context.now_ms()) + &errors.text);
+    }
+
     context.output.result(&json!({ "deployments": values }), || match deployments.as_slice() {
         [] => format!(
             "{name} is not deployed; `swell history {name}` lists its builds\n{not_deployed}"
         ),
-        deployments => {
-            deployments
-                .iter()
-                .map(|deployment| health::explanation(deployment, context.now_ms()))
-                .collect::<Vec<_>>()
-                .join("\n")
-                + &not_deployed
-        }
+        _ => explanations.join("\n") + &not_deployed,
     })?;
     Ok(Exit::Done)
 }

@@ -143,7 +143,7 @@ pub async fn follow(
     Ok(Followed { resource, value, exit })
 }
 
-/// The errors that only the new release of a rollout printed, as text for people.
+/// The errors that began with a rollout, as text for people.
 async fn new_errors(context: &Context, client: &Client, resource: &FollowedResource) -> String {
     match resource {
         FollowedResource::Rollout(rollout) if !context.output.json => {

@@ -1,10 +1,11 @@
-//! Fetches and formats the errors that only the new release of a rollout printed.
+//! Fetches and formats the errors that began with a rollout.
 
 use serde_json::Value;
 
 use crate::human;
-use swell_api::{processes::NewErrorView, rollout::RolloutView};
+use swell_api::{fleet::DeploymentView, processes::NewErrorView, rollout::RolloutView};
 use swell_client::{Client, api};
+use swell_records::health::HealthState;
 
 /// The new errors of a rollout, for people and for programs.
 #[derive(Debug, Default)]
@@ -15,6 +16,19 @@ pub struct NewErrors {
 }
 
 impl NewErrors {
+    /// The errors of the open or the last rollout, if `deployment` is degraded or down.
+    pub async fn behind_trouble(client: &Client, deployment: &DeploymentView) -> Self {
+        let state = deployment.health.state.known();
+        let is_in_trouble = matches!(state, Some(HealthState::Degraded | HealthState::Down));
+        let last = deployment.history.first().map(|past| &past.rollout);
+        if let Some(id) = deployment.rollout.as_ref().or(last).filter(|_| is_in_trouble)
+            && let Ok(rollout) = client.send(api::get_rollout(id)).await
+        {
+            return Self::of(client, &rollout.view).await;
+        }
+        Self::default()
+    }
+
     /// Asks for the errors, if there are any. A refusal becomes a line of the text, because the
     /// rest of a report is still useful.
     pub async fn of(client: &Client, rollout: &RolloutView) -> Self {
@@ -22,26 +36,37 @@ impl NewErrors {
             return Self::default();
         }
 
-        let release = &rollout.release;
         match client.send(api::get_rollout_errors(&rollout.id)).await {
             Ok(answer) => Self {
-                text: answer.view.errors.iter().map(|error| lines(release, error)).collect(),
+                text: answer.view.errors.iter().map(|error| lines(rollout, error)).collect(),
                 value: answer.value["errors"].clone(),
             },
             Err(error) => {
                 let why = human::one_line(&error.to_string(), 200);
-                let text = format!("{release} printed new errors, which cannot be shown: {why}\n");
+                let text = format!("services printed new errors, which cannot be shown: {why}\n");
                 Self { text, value: Value::Null }
             }
         }
     }
 }
 
-fn lines(release: &str, error: &NewErrorView) -> String {
+fn lines(rollout: &RolloutView, error: &NewErrorView) -> String {
     let location = error.location.as_ref().map(|place| format!("   ({place})")).unwrap_or_default();
+    let id = &rollout.id;
+    let new = &rollout.release;
+    let old = rollout.stable.as_deref().unwrap_or("the old release");
+    let times = |count| human::count(count, "time");
+    let who = match (error.count, error.old_count) {
+        (count, 0) => format!("Only {new} printed this, {}", times(count)),
+        (0, count) => format!("Since {id} began, {old} printed this {}", times(count)),
+        (count, old_count) => format!(
+            "Since {id} began, {old} printed this {} and {new} {}",
+            times(old_count),
+            times(count)
+        ),
+    };
     format!(
-        "Only {release} printed this, {} in service {}:\n  {}\n",
-        human::count(error.count, "time"),
+        "{who} in service {}:\n  {}\n",
         error.service,
         human::printable(&format!("{}{location}", error.message)).replace('\n', " ")
     )

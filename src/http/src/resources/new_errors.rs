@@ -1,4 +1,4 @@
-//! `/v1/rollouts/{id}/errors`: the errors that only the new release printed. They are output of a
+//! `/v1/rollouts/{id}/errors`: the errors that began with a rollout. They are output of a
 //! service, so no other response contains them.
 
 use axum::{Json, extract::State};
@@ -13,7 +13,7 @@ use swell_wire::processes::NewError;
 /// The largest stored list, in bytes.
 const LIST_BYTES_MAX: u64 = 64 << 10;
 
-/// Lists the errors that the new release of a rollout printed, and the old release did not. The
+/// Lists the errors that began with a rollout, and how often each release printed them. The
 /// list is deleted after the rollout is archived, and is not part of a backup.
 #[utoipa::path(
     get, path = "/v1/rollouts/{id}/errors", operation_id = "getRolloutErrors", tag = "rollouts",
@@ -37,11 +37,12 @@ pub async fn get(
     Ok(Json(NewErrorsView { errors: stored.into_iter().map(view).collect() }))
 }
 
-fn view(NewError { service, example, count, .. }: NewError) -> NewErrorView {
+fn view(NewError { service, example, count, old_count, .. }: NewError) -> NewErrorView {
     NewErrorView {
         service: service.to_string(),
         message: example.message,
         location: example.location.map(|source| format!("{}, line {}", source.file, source.line)),
         count,
+        old_count,
     }
 }

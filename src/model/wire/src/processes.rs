@@ -1,6 +1,6 @@
 //! What agents observe of the processes of a rollout's two releases: their use of CPU and memory,
-//! and the errors that they print. The leader asks a few targets, and only during a rollout. Every
-//! report is cumulative, so a lost one does no harm and a new leader needs no history.
+//! their work, and the errors that they print. The leader asks a few targets, and only during a
+//! rollout. Every report is cumulative, so a lost one does no harm.
 
 use std::collections::BTreeMap;
 
@@ -58,16 +58,67 @@ pub struct ServiceProcesses {
     pub old_errors: Option<Vec<ErrorKind>>,
     /// What only the new release has printed on this target. None if the agent has not seen it run.
     pub new_errors: Option<Vec<PrintedError>>,
+    /// The errors that the old release began to print most recently.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub latest_old_errors: Vec<PrintedError>,
+    /// The new release's errors that resemble one of `latest_old_errors`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared_errors: Vec<PrintedError>,
+    /// None if the agent has not seen the release run, or does not measure work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_work: Option<ServiceWork>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_work: Option<ServiceWork>,
 }
 
 impl ServiceProcesses {
     fn is_bounded(&self) -> bool {
         let new_errors = self.new_errors.as_deref().unwrap_or_default();
+        let lists = [new_errors, &self.latest_old_errors, &self.shared_errors];
         self.old_usage.len().max(self.new_usage.len()) <= REPORTED_PROCESSES_MAX
             && self.old_errors.as_ref().map_or(0, Vec::len) <= ERROR_KINDS_MAX
-            && new_errors.len() <= NEW_ERRORS_MAX
-            && new_errors.iter().all(|error| error.example.is_bounded())
+            && lists.iter().all(|errors| errors.len() <= NEW_ERRORS_MAX)
+            && lists.into_iter().flatten().all(|error| error.example.is_bounded())
     }
+}
+
+/// What some processes have done in some time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Work {
+    /// The sum of the times for which the processes ran.
+    pub time: Millis,
+    /// Lines of output. An error counts as one, with its whole stack trace.
+    pub lines: u64,
+    /// Processor time. Zero without control groups.
+    pub cpu_us: u64,
+}
+
+impl Work {
+    /// Adds `more` to this work.
+    pub fn add(&mut self, more: Self) {
+        self.time.0 = self.time.0.saturating_add(more.time.0);
+        self.lines = self.lines.saturating_add(more.lines);
+        self.cpu_us = self.cpu_us.saturating_add(more.cpu_us);
+    }
+
+    /// The work that was added to `earlier`.
+    pub fn since(self, earlier: Self) -> Self {
+        Self {
+            time: Millis(self.time.0.saturating_sub(earlier.time.0)),
+            lines: self.lines.saturating_sub(earlier.lines),
+            cpu_us: self.cpu_us.saturating_sub(earlier.cpu_us),
+        }
+    }
+}
+
+/// The work of one service and release on one target.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceWork {
+    pub total: Work,
+    /// The last two minutes in which the service ran, from their first line of output on.
+    pub recent: Work,
+    /// The longest part of `recent` without a line of output.
+    pub longest_silence: Millis,
 }
 
 /// What an instance's process and its children use.
@@ -140,20 +191,22 @@ pub struct PrintedError {
     pub count: u64,
     /// Time from the start of the process to the first occurrence.
     pub first_after: Millis,
+    /// Time since the first occurrence. Agents of 0.2.0 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_ago: Option<Millis>,
     /// Time since the last occurrence.
     pub last_ago: Millis,
-    /// Number of occurrences since the last long gap.
-    pub streak_count: u64,
-    /// Time from the first of those to the last.
-    pub streak: Millis,
 }
 
-/// An error that only the new release printed. The content store keeps a JSON list of these.
+/// An error that began with a rollout. The content store keeps a JSON list of these.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewError {
     pub service: ServiceName,
     pub kind: ErrorKind,
     pub example: ErrorExample,
-    /// Occurrences on the targets that were asked.
+    /// Occurrences in the new release, on the targets that were asked.
     pub count: u64,
+    /// The same for the old release.
+    #[serde(default)]
+    pub old_count: u64,
 }

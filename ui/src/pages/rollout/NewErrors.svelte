@@ -1,4 +1,4 @@
-<!-- Lists the errors that only the new release printed. Only people who may read its logs get them. -->
+<!-- Lists the errors that began with a rollout. Only people who may read its logs get them. -->
 <script lang="ts">
   import { api } from "../../api/client";
   import { query, slowPoll } from "../../api/query.svelte";
@@ -7,21 +7,24 @@
   import Loaded from "../../components/Loaded.svelte";
   import { plural } from "../../text/format";
 
-  let { id, release }: { id: string; release: string } = $props();
+  let { id, release, old }: { id: string; release: string; old?: string | null } = $props();
 
   const printed = query(() => api.GET("/v1/rollouts/{id}/errors", { params: { path: { id } } }), { every: slowPoll });
+
+  const times = (count: number, by: string) => count > 0 && `${plural(count, "time")} by ${by}`;
 </script>
 
-<Card title="New errors" note="Only {release} printed these">
+<Card title="New errors" note="These began with this rollout">
   <Loaded query={printed}>
     {#snippet children({ errors })}
       <Few items={errors} most={3} noun="error">
         {#snippet children(shown)}
           <ul class="rows">
-            {#each shown as { message, location, service, count }, place (place)}
+            {#each shown as { message, location, service, count, old_count }, place (place)}
+              {const counts = $derived([times(count, release), times(old_count, old ?? "the old release")])}
               <li>
                 <p class="mono">{message}</p>
-                <p class="muted small">{[location, `service ${service}`, plural(count, "time")].filter(Boolean).join(" · ")}</p>
+                <p class="muted small">{[location, `service ${service}`, ...counts].filter(Boolean).join(" · ")}</p>
               </li>
             {:else}
               <li class="muted">The errors are no longer stored.</li>

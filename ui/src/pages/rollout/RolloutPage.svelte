@@ -90,7 +90,7 @@
           <Notice text="Not reached when it ended: {names.join(', ')}{more}" />
         {/if}
         {#each rollout.warnings ?? [] as { summary }, place (place)}<Notice text={summary} />{/each}
-        {#if rollout.has_new_errors}<NewErrors {id} release={rollout.release} />{/if}
+        {#if rollout.has_new_errors}<NewErrors {id} release={rollout.release} old={rollout.stable} />{/if}
         <Analysis {rollout} />
         <div class="columns">
           <div class="stack">

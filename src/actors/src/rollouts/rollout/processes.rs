@@ -1,4 +1,4 @@
-//! Takes the readings of processes during a bake. `rules::rollout::processes` interprets them.
+//! Takes the readings of processes during bakes. `rules::rollout::processes` interprets them.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use swell_records::{
 };
 use swell_rules::rollout::{
     Stage,
-    processes::{ProcessReadings, Requests, Sample, next_action},
+    processes::{ProcessReadings, Requests, Sample, is_baking, next_action},
 };
 use swell_values::{ids::ServiceName, units::Millis};
 
@@ -19,9 +19,11 @@ const READ_EVERY: Millis = Millis(400);
 /// Interval at which the targets are chosen again, since some may have connected or disconnected.
 const SAMPLE_EVERY: Millis = Millis::from_secs(5);
 
-/// The readings of one bake.
+/// The readings of a rollout's bakes, since it started or was last paused.
+#[derive(Default)]
 pub(super) struct ProcessCheck {
-    pub stage: Stage,
+    /// None between two bakes.
+    stage: Option<Stage>,
     sample: Option<Sample>,
     readings: ProcessReadings,
     sample_at: Millis,
@@ -29,17 +31,20 @@ pub(super) struct ProcessCheck {
 }
 
 impl ProcessCheck {
-    pub fn new(rollout: &RolloutHead) -> Self {
-        Self {
-            stage: Stage::of(rollout),
-            sample: None,
-            readings: ProcessReadings::default(),
-            sample_at: Millis(0),
-            read_at: Millis(0),
+    /// Begins anew with each bake, also one that is repeated, but keeps what adds up over bakes.
+    fn follow(&mut self, head: &RolloutHead, elapsed: Millis) {
+        let stage = is_baking(head).then(|| Stage::of(head));
+        let is_repeated = elapsed.0 + READ_EVERY.0 < self.read_at.0;
+        if head.paused.is_some() {
+            *self = Self::default();
+        } else if stage != self.stage || is_repeated {
+            let mut readings = std::mem::take(&mut self.readings);
+            readings.begin_bake();
+            *self = Self { stage, readings, ..Self::default() };
         }
     }
 
-    /// Whether the rollout has two releases to compare.
+    /// Whether the rollout bakes, and has two releases to compare.
     pub fn is_active(&self) -> bool {
         self.sample.is_some()
     }
@@ -52,7 +57,8 @@ impl ProcessCheck {
         elapsed: Millis,
         requests: BTreeMap<ServiceName, Requests>,
     ) -> Result<Option<RolloutAction>, TablesError> {
-        if elapsed < self.read_at {
+        self.follow(&head, elapsed);
+        if self.stage.is_none() || elapsed < self.read_at {
             return Ok(None);
         }
         if elapsed >= self.sample_at {

@@ -14,7 +14,7 @@ pub const WARNINGS_MAX: usize = 16;
 pub struct ProcessFindings {
     /// At most one for each service and signal.
     pub warnings: Vec<ProcessEvidence>,
-    /// The errors that only the new release printed, in the content store. Never shown, because a
+    /// The errors that began with the rollout, in the content store. Never shown, because a
     /// digest gives access to its content.
     pub new_errors: Option<Digest>,
 }
@@ -52,11 +52,15 @@ impl ProcessEvidence {
 #[derive(IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum ProcessSymptom {
-    /// The new release keeps printing a stack trace that the old release never printed.
+    /// The new release prints an error that the old release never printed, for a large share of a
+    /// route's requests or of a worker's work.
     Errors { count: u64 },
-    /// The same, but an outage of another system would explain it, and the old release no longer
-    /// runs.
+    /// The same, but an outage of another system would explain it.
     ConnectionErrors { count: u64 },
+    /// A worker has done nothing for this long, although there was work to do.
+    Idle { within: Millis },
+    /// A worker shows only this percentage of its old release's work.
+    LessWork { percent: u64 },
     /// The new release needs at least this percentage of the old release's CPU time per request.
     Cpu { percent: u64 },
     /// An instance's memory grew by this much, and had not leveled off when the last bake ended.

@@ -1,27 +1,42 @@
 //! Tests the warnings and pauses that follow from the processes of both releases.
 
+mod rates;
+
 use swell_records::{
+    failing_requests::{FailingRequests, RequestFault},
     notification::Topic,
     rollout::{Evidence, PauseReason, RolloutAction},
 };
-use swell_values::{digest::Digest, testing::name, units::Millis};
+use swell_values::{
+    digest::Digest,
+    testing::name,
+    units::{Millis, Timestamp},
+};
 use swell_wire::processes::{
     ErrorExample, ErrorKind, PrintedError, ProcessReport, ProcessUsage, ServiceProcesses,
-    SourceLine,
+    ServiceWork, SourceLine, Work,
 };
 
 use super::splits::{SecondDeploy, baking, second_deploy};
 use crate::{
     artifact::release::retention::unnamed_content,
-    rollout::processes::{ProcessReadings, Requests, Sample, next_action},
+    rollout::processes::{
+        ProcessReadings, Requests, Sample, new_errors, next_action, observed_late,
+    },
 };
 
 const BAKE: &str = "bake = '30s'";
 const KIND: ErrorKind = ErrorKind { origin: 1, message: Some(2) };
 
 /// Requests a second.
-const NONE: Requests = Requests { new: 0, old: 0 };
-const EQUAL: Requests = Requests { new: 10, old: 10 };
+#[derive(Clone, Copy)]
+struct Rate {
+    new: u64,
+    old: u64,
+}
+
+const NONE: Rate = Rate { new: 0, old: 0 };
+const EQUAL: Rate = Rate { new: 10, old: 10 };
 
 fn last_bake(settings: &str) -> SecondDeploy {
     let mut deploy = second_deploy(2, &format!("waves = ['100%']\n{BAKE}\n{settings}"));
@@ -31,16 +46,14 @@ fn last_bake(settings: &str) -> SecondDeploy {
 
 /// Watches a bake in which a target reports `at(second)`, and applies what follows. Returns the
 /// pause or the warnings.
-fn watch(
-    deploy: &mut SecondDeploy,
-    rate: Requests,
-    at: impl Fn(u64) -> ServiceProcesses,
-) -> String {
+fn watch(deploy: &mut SecondDeploy, rate: Rate, at: impl Fn(u64) -> ServiceProcesses) -> String {
     let sample = Sample::of(&deploy.world.tables, &deploy.head()).unwrap().unwrap();
     let mut readings = ProcessReadings::default();
     for second in 1..=30 {
         let reports = [(0, ProcessReport { services: [(name("web"), at(second))].into() })];
-        let requests = [(name("web"), Requests { new: rate.new * second, old: rate.old * second })];
+        let requests =
+            Requests { new: rate.new * second, old: rate.old * second, ..Requests::default() };
+        let requests = [(name("web"), requests)];
         readings.add(
             Millis::from_secs(second),
             Millis::from_secs(30),
@@ -83,14 +96,15 @@ fn printing(second: u64, change: impl FnOnce(&mut PrintedError)) -> ServiceProce
         is_connection_error: false,
         count: second,
         first_after: Millis(0),
+        first_ago: Some(Millis::from_secs(second)),
         last_ago: Millis(0),
-        streak_count: second,
-        streak: Millis::from_secs(second),
     };
     change(&mut error);
+    let total = Work { time: Millis::from_secs(second), lines: error.count, cpu_us: 0 };
     ServiceProcesses {
         old_errors: Some(Vec::new()),
         new_errors: Some(vec![error]),
+        new_work: Some(ServiceWork { total, ..ServiceWork::default() }),
         ..Default::default()
     }
 }
@@ -119,14 +133,14 @@ fn cache_slow_start_and_unequal_load_do_not_warn() {
     assert_eq!(watch(&mut last_bake(""), EQUAL, cache), "");
     assert_eq!(watch(&mut last_bake(""), EQUAL, slow_start), "");
 
-    let few = Requests { new: 5, old: 95 };
-    let many = Requests { new: 50, old: 10 };
+    let few = Rate { new: 5, old: 95 };
+    let many = Rate { new: 50, old: 10 };
     assert_eq!(watch(&mut last_bake(""), few, |second| using(second, 15 * second, 0)), "");
     assert_eq!(watch(&mut last_bake(""), many, |second| using(second, 100 * second, 0)), "");
 }
 
 #[test]
-fn repeated_new_trace_pauses_until_a_person_accepts_it() {
+fn frequent_new_error_pauses_until_a_person_accepts_it() {
     let mut deploy = baking(BAKE);
     assert_eq!(watch(&mut deploy, NONE, broken), "pause: errors");
     deploy.world.ok(RolloutAction::Resume { rollout: deploy.id });
@@ -140,17 +154,18 @@ fn repeated_new_trace_pauses_until_a_person_accepts_it() {
 
 #[test]
 fn errors_that_prove_nothing_do_not_pause() {
-    let harmless: [fn(u64) -> ServiceProcesses; 5] = [
+    let harmless: [fn(u64) -> ServiceProcesses; 6] = [
         |second| ServiceProcesses { old_errors: Some(vec![KIND]), ..broken(second) },
         |second| ServiceProcesses { old_errors: None, ..broken(second) },
-        |second| printing(second, |error| error.example.location = None),
-        |second| printing(second, |error| error.streak = Millis::from_secs(5)),
-        |second| printing(second, |error| error.last_ago = Millis::from_secs(second)),
+        |second| ServiceProcesses { new_work: None, ..broken(second) },
+        |second| printing(second, |error| error.count = second.min(12)),
+        |second| printing(second, |error| error.count = second / 10),
+        |second| printing(second, |error| error.example.message = "ERROR deprecated".into()),
     ];
     for (place, case) in harmless.into_iter().enumerate() {
         assert_eq!(watch(&mut baking(BAKE), NONE, case), "", "case {place}");
     }
-    assert_eq!(watch(&mut baking(BAKE), EQUAL, broken), "", "its requests decide");
+    assert_eq!(watch(&mut baking(BAKE), EQUAL, broken), "", "a tenth of its requests");
 }
 
 #[test]
@@ -165,6 +180,48 @@ fn connection_error_only_warns_if_it_may_be_an_outage() {
     assert_eq!(watch(&mut baking(BAKE), NONE, |second| refused(second, 9)), "connection-errors");
     assert_eq!(watch(&mut baking(BAKE), NONE, |second| refused(second, 0)), "pause: errors");
     assert_eq!(watch(&mut baking(BAKE), NONE, beside_old), "pause: errors");
+}
+
+#[test]
+fn error_of_the_old_release_is_listed_only_if_it_began_with_the_rollout() {
+    let deploy = baking(BAKE);
+    let sample = Sample::of(&deploy.world.tables, &deploy.head()).unwrap().unwrap();
+    let counts = |new: u64, started_ago: u64| {
+        let processes = ServiceProcesses {
+            old_errors: Some(vec![KIND]),
+            latest_old_errors: broken(20).new_errors.unwrap(),
+            new_errors: (new > 0).then(Vec::new),
+            shared_errors: broken(new).new_errors.unwrap(),
+            ..Default::default()
+        };
+        let reports = [(0, ProcessReport { services: [(name("web"), processes)].into() })].into();
+        let errors = new_errors(&sample, &reports, Millis::from_secs(started_ago));
+        Vec::from_iter(errors.iter().flatten().map(|error| [error.old_count, error.count]))
+    };
+    assert_eq!(counts(7, 25), [[20, 7]]);
+    assert_eq!(counts(0, 25), [[20, 0]], "during a migration, no new process runs yet");
+    assert!(counts(7, 15).is_empty());
+}
+
+#[test]
+fn errors_are_collected_again_when_requests_fail_within_three_days() {
+    let deploy = second_deploy(2, "");
+    let mut deployment = deploy.world.deployment();
+    deployment.rollout = None;
+    deployment.split = None;
+    let past = deployment.history[0].clone();
+    let after_days = |days: u64| Timestamp(past.at.0 + days * 86_400_000);
+    assert_eq!(observed_late(&deployment, after_days(1)), None);
+
+    deployment.failing = Some(FailingRequests {
+        requests: 50,
+        errors: 50,
+        fault: RequestFault::Unknown,
+        since: None,
+        outage_at: None,
+    });
+    assert_eq!(observed_late(&deployment, after_days(1)), Some(past.rollout));
+    assert_eq!(observed_late(&deployment, after_days(4)), None);
 }
 
 #[test]

@@ -204,7 +204,10 @@ impl EventReason for ProcessEvidence {
             ProcessSymptom::Errors { count } | ProcessSymptom::ConnectionErrors { count } => {
                 event.data(DataKey::Count, count)
             }
-            ProcessSymptom::Cpu { percent } => event.data(DataKey::Percent, percent),
+            ProcessSymptom::Cpu { percent } | ProcessSymptom::LessWork { percent } => {
+                event.data(DataKey::Percent, percent)
+            }
+            ProcessSymptom::Idle { within } => event.data(DataKey::DurationMs, within.0),
             ProcessSymptom::Memory { bytes, within } => {
                 event.data(DataKey::SizeBytes, bytes).data(DataKey::DurationMs, within.0)
             }

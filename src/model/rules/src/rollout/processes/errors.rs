@@ -1,107 +1,110 @@
-//! Finds the errors that only the new release prints, and the signal that follows from them.
+//! Finds the errors that began with a rollout, in either release.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use swell_records::rollout::processes::ProcessSymptom;
 use swell_values::{ids::ServiceName, units::Millis};
 use swell_wire::processes::{
     ErrorKind, NEW_ERRORS_MAX, NewError, PrintedError, ProcessReports, ServiceProcesses,
 };
 
-use super::{
-    readings::{Bake, Requests},
-    sample::Sample,
-};
+use super::sample::Sample;
 
-/// A stack trace must repeat this often on one target, over half of the bake within these limits.
-/// Errors of the start, such as retries, are usually over by then.
-const REPEATS_MIN: u64 = 3;
-const STREAK_MIN: Millis = Millis::from_secs(2);
-const STREAK_MAX: Millis = Millis::from_secs(30);
-
-/// An outage is unlikely to begin this soon after the new process, so the release is suspected.
-const WITH_THE_START: Millis = Millis::from_secs(3);
-
-/// The errors that only the new release has printed, stack traces and frequent ones first. None if
-/// the reports allow no comparison.
-pub fn new_errors(sample: &Sample, reports: &ProcessReports) -> Option<Vec<NewError>> {
+/// The errors that nobody printed before the rollout, which started `started_ago`. Stack traces and
+/// frequent errors come first. None if the reports allow no comparison.
+pub fn new_errors(
+    sample: &Sample,
+    reports: &ProcessReports,
+    started_ago: Millis,
+) -> Option<Vec<NewError>> {
+    let known = known_before(reports, started_ago);
+    let is_new = |error: &&PrintedError| !known.iter().any(|kind| kind.resembles(error.kind));
     let services = BTreeSet::from_iter(reports.values().flat_map(|report| report.services.keys()));
-    let mut compared: Option<Vec<NewError>> = None;
+
+    let mut errors = Vec::new();
+    let mut is_compared = false;
     for service in services {
-        let Some(printed) = only_new(sample, reports, service) else { continue };
-        let errors = compared.get_or_insert_default();
-        for PrintedError { kind, example, count, .. } in printed.into_iter().cloned() {
-            match errors.iter_mut().find(|one| one.service == *service && one.kind.resembles(kind))
-            {
-                Some(known) => known.count = known.count.saturating_add(count),
-                None => errors.push(NewError { service: service.clone(), kind, example, count }),
+        let has_both = has_both_releases(sample, reports, service);
+        is_compared |= has_both;
+        for processes in of_service(reports, service) {
+            let of_new = processes.new_errors.iter().flatten().chain(&processes.shared_errors);
+            for printed in of_new.filter(|error| has_both && is_new(error)) {
+                let error = entry(&mut errors, service, printed);
+                error.count = error.count.saturating_add(printed.count);
+            }
+            for printed in processes.latest_old_errors.iter().filter(is_new) {
+                let error = entry(&mut errors, service, printed);
+                error.old_count = error.old_count.saturating_add(printed.count);
             }
         }
     }
 
-    let mut errors = compared?;
-    errors.sort_by_key(|error| Reverse((error.example.is_trace(), error.count)));
+    errors.sort_by_key(|error| {
+        Reverse((error.example.is_trace(), error.count.saturating_add(error.old_count)))
+    });
     errors.truncate(NEW_ERRORS_MAX);
-    Some(errors)
+    (is_compared || !errors.is_empty()).then_some(errors)
 }
 
-/// Finds a stack trace that only the new release prints, and keeps printing. A service whose
-/// requests are compared is left to that comparison, which knows whether users are harmed.
-pub(super) fn repeated_trace(bake: &Bake<'_>, service: &ServiceName) -> Option<ProcessSymptom> {
-    let elapsed = bake.latest.elapsed;
-    let reports = &bake.latest.reports;
-    let streak = Millis(bake.duration.0 / 2).clamp(STREAK_MIN, STREAK_MAX);
-    if elapsed < streak
-        || bake.awaits_requests
-        || bake.latest.requests(service) != Requests::default()
-    {
-        return None;
+/// The old release's errors, except those that it is known to have first printed in the rollout.
+fn known_before(reports: &ProcessReports, started_ago: Millis) -> BTreeSet<ErrorKind> {
+    let mut known = BTreeSet::new();
+    for processes in reports.values().flat_map(|report| report.services.values()) {
+        let is_recent = |kind: &ErrorKind| {
+            let latest = processes.latest_old_errors.iter().find(|error| error.kind == *kind);
+            latest.and_then(|error| error.first_ago).is_some_and(|ago| ago < started_ago)
+        };
+        known.extend(processes.old_errors.iter().flatten().filter(|kind| !is_recent(kind)));
     }
+    known
+}
 
-    let mut repeated = only_new(bake.sample, reports, service)?;
-    repeated.retain(|error| {
-        let is_current = error.last_ago.0 < elapsed.0 / 2;
-        let is_lasting = error.streak_count >= REPEATS_MIN && error.streak >= streak;
-        error.example.is_trace() && is_current && is_lasting
-    });
+/// The entry of `errors` for `printed`, which is added if it is missing.
+fn entry<'e>(
+    errors: &'e mut Vec<NewError>,
+    service: &ServiceName,
+    printed: &PrintedError,
+) -> &'e mut NewError {
+    let is_same = |one: &NewError| one.service == *service && one.kind.resembles(printed.kind);
+    let place = errors.iter().position(is_same).unwrap_or(errors.len());
+    if place == errors.len() {
+        errors.push(NewError {
+            service: service.clone(),
+            kind: printed.kind,
+            example: printed.example.clone(),
+            count: 0,
+            old_count: 0,
+        });
+    }
+    &mut errors[place]
+}
 
-    // While the old release runs, an outage shows in its output too.
-    let is_old_running = of_service(reports, service).any(|processes| processes.is_old_running);
-    let may_be_outage = |error: &PrintedError| {
-        !is_old_running && error.is_connection_error && error.first_after > WITH_THE_START
-    };
-    let worst = repeated.iter().max_by_key(|error| (!may_be_outage(error), error.count))?;
-    let alike = || repeated.iter().filter(|error| error.kind.resembles(worst.kind));
-    let count = alike().map(|error| error.count).fold(0, u64::saturating_add);
-    Some(if alike().any(|error| may_be_outage(error)) {
-        ProcessSymptom::ConnectionErrors { count }
-    } else {
-        ProcessSymptom::Errors { count }
-    })
+/// Whether the new release of `service` was observed, and also its old release if it has one.
+fn has_both_releases(sample: &Sample, reports: &ProcessReports, service: &ServiceName) -> bool {
+    let own = || of_service(reports, service);
+    own().any(|one| one.new_errors.is_some())
+        && (own().any(|one| one.old_errors.is_some()) || !sample.old_services.contains(service))
 }
 
 /// Each target's errors of `service` that no service of the old release has printed on any target.
 /// None if one of the releases was not observed.
-fn only_new<'r>(
+pub(super) fn only_new<'r>(
     sample: &Sample,
     reports: &'r ProcessReports,
     service: &'r ServiceName,
 ) -> Option<Vec<&'r PrintedError>> {
-    let own = || of_service(reports, service);
-    let lacks_old =
-        sample.old_services.contains(service) && own().all(|one| one.old_errors.is_none());
-    if lacks_old || own().all(|one| one.new_errors.is_none()) {
+    if !has_both_releases(sample, reports, service) {
         return None;
     }
 
     let all = reports.values().flat_map(|report| report.services.values());
     let known: BTreeSet<&ErrorKind> =
         all.filter_map(|one| one.old_errors.as_ref()).flatten().collect();
-    let printed = own().filter_map(|one| one.new_errors.as_ref()).flatten();
+    let printed = of_service(reports, service).filter_map(|one| one.new_errors.as_ref()).flatten();
     Some(printed.filter(|error| !known.iter().any(|kind| kind.resembles(error.kind))).collect())
 }
 
-fn of_service<'r>(
+/// Each target's processes of `service`.
+pub(super) fn of_service<'r>(
     reports: &'r ProcessReports,
     service: &'r ServiceName,
 ) -> impl Iterator<Item = &'r ServiceProcesses> {

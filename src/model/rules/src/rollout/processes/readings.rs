@@ -1,16 +1,16 @@
-//! What the leader has gathered about processes during one bake. A new leader starts without it.
+//! What the leader has gathered about processes during a rollout's bakes. A new leader starts
+//! without it, and so does a rollout that is resumed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swell_analysis::Arm;
 use swell_records::{gate::Gate, rollout::Rollout};
 use swell_values::{ids::ServiceName, units::Millis};
-use swell_wire::{
-    processes::{ProcessReports, ServiceProcesses},
-    routing::traffic::TrialTraffic,
-};
+use swell_wire::processes::{ProcessReports, ServiceProcesses};
 
-use super::sample::Sample;
+use super::{
+    sample::Sample,
+    tally::{Requests, Span, Tally},
+};
 
 /// Number of points that are taken within the duration of a bake.
 const POINTS_PER_BAKE: u64 = 30;
@@ -21,25 +21,16 @@ const JUDGED_BEFORE_END: Millis = Millis(1500);
 /// A shorter time says too little about resources.
 const WINDOW_MIN: Millis = Millis::from_secs(10);
 
-/// The requests of one service at the changed targets, since the start of the bake.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Requests {
-    pub new: u64,
-    pub old: u64,
-}
+/// The length of a span of a [`Tally`]. Agents and gateways report up to a second apart.
+const SPAN: Millis = Millis::from_secs(3);
 
-impl Requests {
-    /// Counts the requests of each service, including those that the judge of traffic ignores.
-    pub fn by_service(traffic: &TrialTraffic) -> BTreeMap<ServiceName, Self> {
-        let mut services: BTreeMap<ServiceName, Self> = BTreeMap::new();
-        for ((service, _), report) in &traffic.reports {
-            let sum = services.entry(service.clone()).or_default();
-            sum.new = sum.new.saturating_add(report.all_requests(Arm::New));
-            sum.old = sum.old.saturating_add(report.all_requests(Arm::Paired));
-        }
-        services
-    }
-}
+/// The most services that are tallied, and the most targets in the time before of each.
+const TALLIES_MAX: usize = 64;
+
+/// A symptom must last for two thirds of a bake, within these limits. The troubles of a start, such
+/// as retries, are usually over by then.
+const LASTING_MIN: Millis = Millis::from_secs(2);
+const LASTING_MAX: Millis = Millis::from_secs(40);
 
 /// The reports at one time of a bake.
 #[derive(Debug, Clone, Default)]
@@ -55,18 +46,59 @@ impl Point {
     }
 
     pub fn requests(&self, service: &ServiceName) -> Requests {
-        self.requests.get(service).copied().unwrap_or_default()
+        self.requests.get(service).cloned().unwrap_or_default()
+    }
+
+    /// What `service` has done since `earlier`, on the targets that reported both times.
+    fn since(&self, earlier: &Self, service: &ServiceName) -> Span {
+        let length = Millis(self.elapsed.0.saturating_sub(earlier.elapsed.0));
+        let mut span = Span { length, ..Span::default() };
+        for target in self.reports.keys() {
+            if let Some(before) = earlier.processes(*target, service)
+                && let Some(after) = self.processes(*target, service)
+            {
+                span.add(&Span::between(before, after));
+            }
+        }
+        if let Some(before) = earlier.requests.get(service) {
+            span.requests = self.requests(service).since(before);
+        }
+        span
+    }
+
+    /// This point with only what the signals of resources need.
+    fn with_usage_only(&self) -> Self {
+        let mut point = self.clone();
+        for processes in point.reports.values_mut().flat_map(|one| one.services.values_mut()) {
+            *processes = ServiceProcesses {
+                old_usage: std::mem::take(&mut processes.old_usage),
+                new_usage: std::mem::take(&mut processes.new_usage),
+                ..ServiceProcesses::default()
+            };
+        }
+        for requests in point.requests.values_mut() {
+            *requests = Requests { new: requests.new, old: requests.old, ..Requests::default() };
+        }
+        point
     }
 }
 
-/// The newest reports, and the use of resources during the last two thirds of a bake's duration.
+/// The newest reports, the use of resources during the last two thirds of a bake's duration, and
+/// the work and errors of all bakes.
 #[derive(Debug, Default)]
 pub struct ProcessReadings {
     latest: Point,
     window: Vec<Point>,
+    tallies: BTreeMap<ServiceName, Tally>,
 }
 
 impl ProcessReadings {
+    /// Forgets what holds for one bake only.
+    pub fn begin_bake(&mut self) {
+        self.latest = Point::default();
+        self.window.clear();
+    }
+
     /// Adds what was reported after `elapsed` of a bake that lasts `duration`.
     pub fn add(
         &mut self,
@@ -75,7 +107,9 @@ impl ProcessReadings {
         reports: ProcessReports,
         requests: BTreeMap<ServiceName, Requests>,
     ) {
-        self.latest = Point { elapsed, reports, requests };
+        let earlier = std::mem::replace(&mut self.latest, Point { elapsed, reports, requests });
+        self.count_since(&earlier, SPAN.min(Millis(duration.0 / 10)));
+
         let since = |point: &Point| elapsed.0.saturating_sub(point.elapsed.0);
         let is_due =
             self.window.last().is_none_or(|last| since(last) > duration.0 / POINTS_PER_BAKE);
@@ -83,13 +117,26 @@ impl ProcessReadings {
             return;
         }
 
-        let mut point = self.latest.clone();
-        for processes in point.reports.values_mut().flat_map(|one| one.services.values_mut()) {
-            processes.old_errors = None;
-            processes.new_errors = None;
-        }
         self.window.retain(|point| since(point) <= duration.0 / 3 * 2);
-        self.window.push(point);
+        self.window.push(self.latest.with_usage_only());
+    }
+
+    fn count_since(&mut self, earlier: &Point, span_length: Millis) {
+        for service in Vec::from_iter(self.services().into_iter().cloned()) {
+            if self.tallies.len() >= TALLIES_MAX && !self.tallies.contains_key(&service) {
+                continue;
+            }
+            let tally = self.tallies.entry(service.clone()).or_default();
+            for target in self.latest.reports.keys() {
+                let work = self.latest.processes(*target, &service).and_then(|one| one.old_work);
+                if let Some(work) = work.filter(|_| tally.before.len() < TALLIES_MAX) {
+                    tally.before.entry(*target).or_insert(work);
+                }
+            }
+            if !earlier.reports.is_empty() {
+                tally.add(self.latest.since(earlier, &service), span_length);
+            }
+        }
     }
 
     /// The time that the window covers.
@@ -131,12 +178,26 @@ impl<'a> Bake<'a> {
         }
     }
 
+    /// What `service` has done in all bakes.
+    pub fn tally(&self, service: &ServiceName) -> Option<&'a Tally> {
+        self.readings.tallies.get(service)
+    }
+
+    /// How long a symptom of errors or of work must last.
+    pub fn lasting(&self) -> Millis {
+        Millis(self.duration.0 / 3 * 2).clamp(LASTING_MIN, LASTING_MAX)
+    }
+
+    /// Whether the bake's time is nearly over.
+    pub fn is_ending(&self) -> bool {
+        self.latest.elapsed.0 + JUDGED_BEFORE_END.0 >= self.duration.0
+    }
+
     /// Evenly spaced points from the start of the window to its end. None before the bake ends, or
     /// if too little of it was seen.
     pub fn final_points<const COUNT: usize>(&self) -> Option<[&'a Point; COUNT]> {
         let window = &self.readings.window;
-        let is_ending = self.latest.elapsed.0 + JUDGED_BEFORE_END.0 >= self.duration.0;
-        (is_ending && self.readings.seen() >= WINDOW_MIN)
+        (self.is_ending() && self.readings.seen() >= WINDOW_MIN)
             .then(|| std::array::from_fn(|place| &window[place * (window.len() - 1) / (COUNT - 1)]))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use swell_pipeline_file::Service;
 use swell_records::{
     fleet::connected,
     release::{Release, release_key},
@@ -24,14 +25,18 @@ pub struct Sample {
     pub targets: Vec<u32>,
     /// The services that the old release has.
     pub old_services: BTreeSet<ServiceName>,
+    /// Those of them that nobody calls, and that look for their work themselves.
+    pub workers: BTreeSet<ServiceName>,
+    /// The changed targets as a percentage of the unchanged ones. None if all targets are asked.
+    pub changed_percent: Option<u64>,
 }
 
 impl Sample {
     /// Takes the targets that changed first, and those that change last. None unless the rollout
-    /// has begun to replace another release.
+    /// has started, and replaces another release.
     pub fn of<T: ReadTables>(tables: &T, head: &RolloutHead) -> Result<Option<Self>, TablesError> {
         let Some(old) = &head.stable else { return Ok(None) };
-        if head.purpose != Purpose::Deploy || *old == head.release || !head.has_tried_release() {
+        if head.purpose != Purpose::Deploy || *old == head.release || head.started_at.is_none() {
             return Ok(None);
         }
         let deployment: Option<Deployment> =
@@ -58,6 +63,22 @@ impl Sample {
             old: old.clone(),
             new: head.release.clone(),
         };
-        Ok(Some(Self { query, targets, old_services: release.file.service.into_keys().collect() }))
+        let total = u64::from(rollout.plan.total);
+        let changed = rollout.sets.changed.len();
+        let changed_percent = changed * 100 / total.saturating_sub(changed).max(1);
+        let services = &release.file.service;
+        let workers = services.iter().filter(|(_, service)| is_worker(service));
+        Ok(Some(Self {
+            query,
+            old_services: services.keys().cloned().collect(),
+            workers: workers.map(|(name, _)| name.clone()).collect(),
+            changed_percent: ((targets.len() as u64) < total).then_some(changed_percent),
+            targets,
+        }))
     }
+}
+
+/// A service with a port does what its callers ask for, and a canary gets few of them.
+fn is_worker(service: &Service) -> bool {
+    !service.speaks_http() && service.ports.keys().all(|port| port.as_str() == "metrics")
 }
