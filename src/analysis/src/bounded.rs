@@ -42,6 +42,11 @@ impl<K: Ord + Copy, V: Merge, const MAX: usize> Bounded<K, V, MAX> {
         self.0.remove(key);
     }
 
+    /// Like [`Self::remove`], for all keys that are not `wanted`.
+    pub(crate) fn retain(&mut self, wanted: impl Fn(K) -> bool) {
+        self.0.retain(|key, _| wanted(*key));
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.0.len() >= MAX
     }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ending::Ending,
+    outline::Name,
     report::Report,
     report::routes::Examples,
     route::Route,
@@ -33,6 +34,12 @@ pub enum Symptom {
     MainClients,
     /// The release fails more requests, but most of those could be a stranger's.
     IgnoredErrors,
+    /// A route's answers lack a JSON key or a cookie that the old release always gives.
+    LostNames,
+    /// The release's users call a route far less often than the old one's, or far more.
+    RouteUse,
+    /// The release is slower, but the gap is shrinking.
+    WarmUp,
 }
 
 /// What a concern does to a rollout. More severe ones sort first.
@@ -118,6 +125,13 @@ pub struct Concern {
     pub endings: Vec<(Ending, u64)>,
     /// The ids of a few affected requests, as in the gateways' access logs.
     pub request_ids: Vec<String>,
+    /// For [`Symptom::LostNames`]. The counts are then of addresses, each with one answer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<Name>,
+    /// For [`Symptom::RouteUse`]: how often the new release's users call the route, as a percentage
+    /// of how often the old release's users do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub use_percent: Option<u32>,
 }
 
 impl Concern {
@@ -131,6 +145,8 @@ impl Concern {
             old,
             endings: Vec::new(),
             request_ids: Vec::new(),
+            lost: Vec::new(),
+            use_percent: None,
         }
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 const BUCKETS: usize = 256;
 
 /// Buckets for each doubling of the latency.
-const PER_DOUBLING: f64 = 8.0;
+pub(crate) const PER_DOUBLING: f64 = 8.0;
 
 /// 256 × 2^(k/8) for k from 1 to 7: where the buckets within one doubling begin.
 const STARTS: [u64; 7] = [279, 304, 332, 362, 395, 431, 470];

@@ -10,9 +10,10 @@
 //! - `observation`, `ending`, `route`, `source`: one exchange, its class, its route and its sender
 //! - `profile`, `main_clients`: what a release usually serves, how fast, and to whom
 //! - `recorder`, `report`, `bounded`: what a gateway measures during a bake
+//! - `survey`, `outline`: what it samples through all bakes, and the names in one answer
 //! - `judge`, `limits`, `concern`, `carried`: the judgment, and what a verdict stores of it
 //! - `signal`, `signals`: the ways to compare two releases, behind one interface
-//! - `sequential`, `plain`, `wide`, `statistics`: the tests that signals share
+//! - `sequential`, `plain`, `wide`, `warm_up`, `statistics`: the tests that signals share
 //! - `fuse`, `failing`: simple rules that need no judge
 //! - `flood`: whether one address makes most of the load
 //! - `detectable`: how small a regression the judge can detect with a given amount of traffic
@@ -32,6 +33,7 @@ pub mod kayenta;
 mod limits;
 mod main_clients;
 mod observation;
+mod outline;
 mod plain;
 mod profile;
 mod recent;
@@ -44,8 +46,10 @@ mod signals;
 mod source;
 mod split;
 mod statistics;
+mod survey;
 mod timeline;
 mod totals;
+mod warm_up;
 mod wide;
 
 pub use carried::Carried;
@@ -58,6 +62,7 @@ pub use fuse::Fuse;
 pub use judge::{Assessment, Finding, Judgment, examine, judge};
 pub use limits::{Limits, REQUESTS_MIN, Rules};
 pub use observation::{Familiarity, Observation};
+pub use outline::{Name, Outline};
 pub use profile::{HANG_US_MIN, Profile};
 pub use recent::Recent;
 pub use recorder::Recorder;
@@ -67,5 +72,6 @@ pub use route::Route;
 pub use signal::Context;
 pub use source::{Quota, Source, Sources};
 pub use split::{Arm, Shares, User, Weight};
+pub use survey::{Survey, Ticket};
 pub use timeline::{Slot, TIMELINE_SECONDS, Timeline};
 pub use totals::{Figures, Outcome, Totals};

@@ -63,8 +63,8 @@ pub(crate) fn lasting_route_errors(report: &Report, route: &RouteReport, shares:
 }
 
 /// Whether the new release's median or 99th percentile is above the limit, even after discounting
-/// short stalls.
-pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits) -> bool {
+/// short stalls, and the slow requests before the Unix second `warm_at`.
+pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits, warm_at: u32) -> bool {
     let new = &report.new.latencies;
     let old = &old.latencies;
     if new.count().min(old.count()) < REQUESTS_MIN {
@@ -82,8 +82,11 @@ pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits) -> bool {
             && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
     };
 
+    let cold = report.each_second(|second| second.slow).filter(|(at, _)| *at < warm_at);
+    let cold = cold.map(|(_, slow)| slow).fold(0, u64::saturating_add);
     [0.5, 0.99].into_iter().any(|quantile| {
-        holds(quantile, 0) && holds(quantile, in_bursts(report, |second| second.slow))
+        holds(quantile, cold)
+            && holds(quantile, cold.saturating_add(in_bursts(report, |second| second.slow)))
     })
 }
 

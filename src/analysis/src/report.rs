@@ -1,6 +1,7 @@
 //! The report: what gateways have measured of one service at one weight. It is the judge's input.
 
 pub(crate) mod routes;
+pub(crate) mod survey;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -11,6 +12,7 @@ use crate::{
     ending::Class,
     histogram::{bucket_of, latency_of},
     report::routes::{Examples, RouteReport, Routes},
+    report::survey::Surveyed,
     route::Route,
     source::{Quota, SERVED_FACTOR, Source, client_of},
     split::{Arm, Shares, Side, User},
@@ -199,6 +201,9 @@ pub struct Report {
     /// Whether one address made most of the new release's load at some time. See [`crate::Floods`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_flooded: bool,
+    /// Unlike the other fields, this covers the earlier bakes too.
+    #[serde(skip_serializing_if = "Surveyed::is_empty")]
+    pub(crate) surveyed: Surveyed,
 }
 
 impl Report {
@@ -255,6 +260,7 @@ impl Report {
         self.regulars.merge(&other.regulars);
         self.main_clients.merge(&other.main_clients);
         self.is_flooded |= other.is_flooded;
+        self.surveyed.merge(&other.surveyed);
     }
 
     /// Up to [`crate::ROUTES_MAX`] routes that the old release is known to serve, by name.
@@ -316,6 +322,14 @@ impl Report {
             control.add(&self.rest);
         }
         control
+    }
+
+    /// This report without the seconds and draws before the Unix second `first`.
+    pub(crate) fn since(&self, first: u32) -> Self {
+        let mut report = self.clone();
+        report.seconds.retain(|Reverse(at)| at >= first);
+        report.draws.retain(|at| at >= first);
+        report
     }
 
     /// One count for each of the latest seconds that had requests, newest first.

@@ -92,6 +92,21 @@ impl Route {
         self.as_str().contains([':', '*'])
     }
 
+    /// Whether this is the route of scripts, style sheets, images or fonts.
+    pub(crate) fn is_file(&self) -> bool {
+        self.as_bytes().ends_with(FILE)
+    }
+
+    pub(crate) fn method(&self) -> &str {
+        self.as_str().split(' ').next().unwrap_or_default()
+    }
+
+    /// The last segment that is not folded.
+    pub(crate) fn last_name(&self) -> Option<&[u8]> {
+        let is_name = |part: &&[u8]| part.first().is_some_and(|first| !b":*".contains(first));
+        self.parts().skip(1).filter(is_name).last()
+    }
+
     /// Everything before the last segment.
     pub(crate) fn parent(&self) -> &str {
         let text = self.as_str().trim_end_matches('/');

@@ -9,6 +9,7 @@ use crate::{
     limits::Rules,
     report::Report,
     totals::Totals,
+    warm_up::WarmUp,
 };
 
 /// The e-value at which a sequential test has enough evidence that it is worth waiting for more.
@@ -43,6 +44,7 @@ pub(crate) struct Case<'a> {
     pub(crate) report: Report,
     /// The control's totals, or the baseline if there is no control.
     pub(crate) old: Totals,
+    pub(crate) warm_up: WarmUp,
     pub(crate) rules: &'a Rules,
     pub(crate) context: &'a Context,
 }
@@ -50,7 +52,8 @@ pub(crate) struct Case<'a> {
 impl<'a> Case<'a> {
     pub(crate) fn new(report: &Report, rules: &'a Rules, context: &'a Context) -> Self {
         let report = report.weighed(rules.shares);
-        Self { old: report.old(rules.shares), report, rules, context }
+        let warm_up = WarmUp::of(&report, rules.limits);
+        Self { old: report.old(rules.shares), report, warm_up, rules, context }
     }
 
     /// The accepted concerns with this symptom.
@@ -82,6 +85,11 @@ impl Notes {
     pub(crate) fn run(&mut self, signal: &dyn Signal, case: &Case<'_>) -> Vec<Concern> {
         self.needed = case.rules.evidence_needed(signal.budget());
         signal.examine(case, self)
+    }
+
+    /// Notes for a test of the running signal that must leave no trace in the judgment.
+    pub(crate) fn scratch(&self) -> Self {
+        Self { needed: self.needed, ..Self::default() }
     }
 
     /// Whether `evidence`, the logarithm of an e-value, is enough to act on at any time. The

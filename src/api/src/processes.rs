@@ -1,11 +1,11 @@
-//! The API's views of what the comparison of a rollout's processes found, and its sentences.
+//! The API's views of a rollout's warnings and of the comparison of its processes, with sentences.
 
 use serde::{Deserialize, Serialize};
 use swell_records::{
     event::{DataKey, Event},
     rollout::{
         RolloutHead,
-        processes::{ProcessEvidence, ProcessSymptom},
+        processes::{ProcessEvidence, ProcessSymptom, RouteWarning},
     },
 };
 use swell_values::{
@@ -17,8 +17,8 @@ use utoipa::ToSchema;
 /// Finding that did not stop a rollout.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RolloutWarningView {
-    /// Stable name of the signal: `cpu`, `memory`, `errors`, `connection-errors`, `idle` or
-    /// `less-work`.
+    /// Stable name of the signal: `cpu`, `memory`, `errors`, `connection-errors`, `idle`,
+    /// `less-work` or `route-use`.
     pub kind: String,
     /// Name of the service.
     pub service: String,
@@ -27,14 +27,20 @@ pub struct RolloutWarningView {
 }
 
 impl RolloutWarningView {
-    /// The warnings of `rollout`, oldest first.
+    /// The warnings of `rollout`, those about processes first.
     pub fn all(rollout: &RolloutHead) -> Vec<Self> {
         let view = |warning: &ProcessEvidence| Self {
             kind: warning.symptom.name().to_owned(),
             service: warning.service.to_string(),
             summary: sentence(warning, &rollout.release.to_string()),
         };
-        rollout.findings.warnings.iter().map(view).collect()
+        let of_route = |RouteWarning { service, route, percent }: &RouteWarning| Self {
+            kind: "route-use".to_owned(),
+            service: service.to_string(),
+            summary: route_use(route, *percent, &rollout.release.to_string()),
+        };
+        let findings = &rollout.findings;
+        findings.warnings.iter().map(view).chain(findings.routes.iter().map(of_route)).collect()
     }
 }
 
@@ -91,6 +97,17 @@ pub fn sentence(ProcessEvidence { service, symptom }: &ProcessEvidence, new: &st
         }
     };
     format!("service {service} of {new} {finding}")
+}
+
+/// Says how often the users of the release `new` call a route, given as a `percent` of how often
+/// the old release's users do.
+pub fn route_use(route: &str, percent: u32, new: &str) -> String {
+    let often = match percent {
+        0 => return format!("the users of {new} no longer reach {route}"),
+        1..100 => format!("only {percent}%"),
+        _ => format!("{} times", percent.saturating_add(50) / 100),
+    };
+    format!("the users of {new} call {route} {often} as often as those of the old release")
 }
 
 /// What to do about a rollout that is paused for `evidence`.

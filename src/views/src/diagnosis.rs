@@ -2,6 +2,7 @@
 
 use swell_api::{
     fleet::diagnosis::{CauseView, broken_job, memory_kill},
+    processes::route_use,
     reason, remedy,
 };
 use swell_records::{data::VolumeName, remedy::Remedy, rollout::migration::Migration};
@@ -89,6 +90,9 @@ fn summary(cause: &Cause) -> String {
             broken_job(name, &release.to_string())
         }
         Cause::JobFails { name, .. } => format!("the last run of the job {name} failed"),
+        Cause::RouteUse { release, warning } => {
+            route_use(&warning.route, warning.percent, &release.to_string())
+        }
         Cause::JobStalled { name, run, target } => {
             format!("the job {name} stands still, because its run {run} waits for {target}")
         }

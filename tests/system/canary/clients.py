@@ -27,6 +27,15 @@ def crowd():
             list(pool.map(lambda user: get(f"127.0.1.{user % 100 + 1}", user, "/"), users))
 
 
+def shoppers(page):
+    """Users at a hundred addresses, who go on to the cart unless they get `page`."""
+    while True:
+        user = random.randrange(1000)
+        address = f"127.0.1.{user % 100 + 1}"
+        if get(address, user, "/") != page:
+            get(address, user, "/cart")
+
+
 def customer():
     """Many users at one address, who have a route to themselves."""
     with ThreadPoolExecutor(4) as pool:

@@ -53,6 +53,36 @@ fn stranger_can_neither_get_a_good_release_rolled_back_nor_hide_a_bad_one() {
     assert_eq!(bad["state"], "rolled-back", "{bad:#}");
 }
 
+#[test]
+fn lost_cookie_pauses_until_it_is_accepted_and_a_route_without_users_warns() {
+    require_root();
+    let (dev, mut shop) = Shop::on_targets(1);
+    let mut push = |cookie: &str, deploy: &str| {
+        let variables = format!("COOKIE = '{cookie}'\nVERSION =");
+        let quick = Behavior { delay_ms: 5, ..GOOD };
+        shop.push_changed(&dev, quick, deploy, |file| file.replace("VERSION =", &variables));
+        shop.rollout_when(&dev, "ended or paused", |rollout| {
+            rollout["ended"] == true || !rollout["paused"].is_null()
+        })
+    };
+    assert_eq!(push("session", "bake = '0s'")["state"], "deployed");
+    let _shoppers = Clients::start(&dev, &["shoppers", "shop 3"]);
+    wait_for_traffic(&dev, "requests", 50);
+
+    push("sid", "bake = '10s'\nwaves = [1, '100%']\ntraffic = ['25%', '50%']");
+    let why = dev.ok(&["why", "r3"]);
+    assert!(why.contains("no longer gives the cookie `session` for GET /"), "{why}");
+
+    dev.ok(&["promote", "r3"]);
+    let rollout = shop.ended(&dev);
+    assert_eq!(rollout["state"], "deployed", "{rollout:#}");
+    assert_eq!(rollout["warnings"][0]["kind"], "route-use");
+    for subject in ["r3", "shop"] {
+        let why = dev.ok(&["why", subject]);
+        assert!(why.contains("warning: the users of shop@3 no longer reach GET /cart"), "{why}");
+    }
+}
+
 mod full {
     use serde_json::Value;
 

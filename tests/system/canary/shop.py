@@ -47,6 +47,8 @@ class Handler(BaseHTTPRequestHandler):
             if PREFIX and self.path.startswith(PREFIX):
                 status = int(os.environ["STATUS"])
         self.send_response(status)
+        if cookie := os.environ.get("COOKIE"):
+            self.send_header("Set-Cookie", f"{cookie}=secret")
         self.send_header("Content-Type", "text/plain")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

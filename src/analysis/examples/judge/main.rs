@@ -21,6 +21,7 @@ const RUNS: u64 = 100;
 struct Score {
     rolled_back_percent: f64,
     paused_percent: f64,
+    warned_percent: f64,
     /// Median number of harmed users. A rollout that was never stopped counts with all its users.
     harmed_users: usize,
     harmed_requests: usize,
@@ -36,7 +37,9 @@ fn score(endings: &[Ending]) -> Score {
         100.0 * endings.iter().filter(|ending| ending.stop == Some(stop)).count() as f64
             / endings.len() as f64
     };
+    let warned = endings.iter().filter(|ending| ending.is_warned).count();
     Score {
+        warned_percent: 100.0 * warned as f64 / endings.len() as f64,
         rolled_back_percent: percent(Stop::RolledBack),
         paused_percent: percent(Stop::Paused),
         harmed_users: median(endings.iter().map(|ending| ending.harmed_users)),
@@ -146,20 +149,28 @@ fn print_small_site(good: &[Row], bad: &[Row]) {
         "
 **A smaller site** gets 40 requests a second from 1,000 users, unless the row says otherwise. Times and harmed requests are medians.
 
-| good release | rolled back | paused |
-| --- | ---: | ---: |"
+| good release | rolled back | paused | warned of a route |
+| --- | ---: | ---: | ---: |"
     );
     for (name, [judge, ..]) in good {
-        println!("| {name} | {:.1} % | {:.1} % |", judge.rolled_back_percent, judge.paused_percent);
+        println!(
+            "| {name} | {:.1} % | {:.1} % | {:.1} % |",
+            judge.rolled_back_percent, judge.paused_percent, judge.warned_percent
+        );
     }
 
-    println!("\n| bad release | rolled back | paused | after | harmed requests |");
-    println!("| --- | ---: | ---: | ---: | ---: |");
+    println!(
+        "\n| bad release | rolled back | paused | warned of a route | after | harmed requests |"
+    );
+    println!("| --- | ---: | ---: | ---: | ---: | ---: |");
     for (name, [judge, ..]) in bad {
         let after = judge.seconds.map_or(String::new(), |seconds| format!("{seconds} s"));
         println!(
-            "| {name} | {:.0} % | {:.0} % | {after} | {} |",
-            judge.rolled_back_percent, judge.paused_percent, judge.harmed_requests
+            "| {name} | {:.0} % | {:.0} % | {:.0} % | {after} | {} |",
+            judge.rolled_back_percent,
+            judge.paused_percent,
+            judge.warned_percent,
+            judge.harmed_requests
         );
     }
 }
@@ -169,10 +180,11 @@ fn print_false_alarms(good: &[&Row], runs: u64) {
         good.iter().map(|(_, [judge, ..])| percent(judge)).sum::<f64>() / good.len() as f64
     };
     println!(
-        "\nOf all {} good releases, the judge rolled back {:.2} % and paused {:.2} %.",
+        "\nOf all {} good releases, the judge rolled back {:.2} %, paused {:.2} % and warned of a route in {:.2} %.",
         good.len() as u64 * runs,
         mean(|score| score.rolled_back_percent),
-        mean(|score| score.paused_percent)
+        mean(|score| score.paused_percent),
+        mean(|score| score.warned_percent)
     );
 }
 

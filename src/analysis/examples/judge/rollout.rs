@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use swell_analysis::{
     Arm, Class, Context, Familiarity, Finding, Judgment, Limits, Profile, Recent, Recorder, Rules,
-    Severity, Shares, Weight, examine, judge,
+    Severity, Shares, Survey, Symptom, Weight, examine, judge,
     kayenta::{self, Comparison, Direction},
 };
 
@@ -40,6 +40,8 @@ pub struct Ending {
     pub seconds: u64,
     pub harmed_users: usize,
     pub harmed_requests: usize,
+    /// Whether a verdict of the judge warned of the use of a route.
+    pub is_warned: bool,
 }
 
 /// The error rate and the mean latency of one arm, as a monitoring system would keep them.
@@ -77,6 +79,7 @@ struct Memory {
     profile: Profile,
     recent: Recent,
     context: Context,
+    survey: Survey,
 }
 
 impl Memory {
@@ -87,6 +90,15 @@ impl Memory {
         let familiarity = self.profile.learn(&request.seen, request.at_ms / 1000);
         self.recent.record(request.at_ms / 1000, &request.seen, &familiarity);
         familiarity
+    }
+
+    fn sample(&mut self, request: &Request, shares: Shares, familiarity: &Familiarity) {
+        let Request { user, seen, at_ms, .. } = request;
+        self.survey.observe(*user, shares.weight, seen, familiarity, None);
+        if let Some(ticket) = self.survey.ticket(shares.arm(*user), seen, familiarity, at_ms / 1000)
+        {
+            self.survey.record(ticket, &request.outline());
+        }
     }
 
     fn count_asset(&mut self, request: &Request, arm: Arm) {
@@ -143,6 +155,7 @@ pub fn run(scenario: &Scenario, seed: u64, rules: usize) -> [Ending; 3] {
                 let arm = shares.arm(request.user);
                 let familiarity = memory.note(&request, arm);
                 recorder.observe(request.user, &request.seen, &familiarity, request.at_ms);
+                memory.sample(&request, shares, &familiarity);
                 harmed.extend(request.is_harmed.then_some(request.user));
                 harmed_requests += usize::from(request.is_harmed);
                 match arm {
@@ -156,7 +169,8 @@ pub fn run(scenario: &Scenario, seed: u64, rules: usize) -> [Ending; 3] {
             }
 
             now += 1;
-            let report = recorder.report();
+            let mut report = recorder.report();
+            memory.survey.add_to(&mut report);
             let plain = Rules { shares, limits, round, groups: 1, sequential: false };
             let judgment = examine(&report, &Rules { sequential: true, ..plain }, &memory.context);
             let is_minute = rules > 1 && second % 60 == 0 && second <= BAKE_SECONDS;
@@ -175,6 +189,7 @@ pub fn run(scenario: &Scenario, seed: u64, rules: usize) -> [Ending; 3] {
                     seconds: now - BASELINE_SECONDS,
                     harmed_users: harmed.len(),
                     harmed_requests,
+                    is_warned: ending.is_warned,
                 };
             }
 
@@ -184,6 +199,8 @@ pub fn run(scenario: &Scenario, seed: u64, rules: usize) -> [Ending; 3] {
             let is_in_doubt = endings[0].stop.is_none()
                 && matches!(judgment.assessment.finding, Finding::Suspect(_) | Finding::Leaning);
             if second >= BAKE_SECONDS + if is_in_doubt { OVERTIME_SECONDS } else { 0 } {
+                let mut concerns = judgment.details.concerns.iter();
+                endings[0].is_warned |= concerns.any(|it| it.symptom == Symptom::RouteUse);
                 memory.context.carried = judgment.carried;
                 break;
             }

@@ -35,6 +35,10 @@ pub enum Noise {
     Scanner,
     /// The new release is ten times as slow at first, and recovers within about 20 seconds.
     ColdCache,
+    /// Each new instance is 400 ms slower at first, which fades over several hundred requests.
+    WarmUp,
+    /// One client asks the new release for fewer fields, as ever new users.
+    FewerFields,
 }
 
 /// How the new release differs.
@@ -45,6 +49,10 @@ pub enum Change {
     Ends(f64, Ending),
     /// The first value is the share of requests that are slowed down, and the second is the factor.
     Slow(f64, f64),
+    /// Answers lack a cookie and a JSON key.
+    LosesNames,
+    /// Users leave out this share of their requests.
+    Skips(f64),
 }
 
 /// A kind of rollout that is tried with many seeds.
@@ -161,7 +169,7 @@ pub const BAD: [Scenario; 6] = [
 ];
 
 /// Releases of a smaller site that should pass.
-pub const SMALL_GOOD: [Scenario; 13] = [
+pub const SMALL_GOOD: [Scenario; 18] = [
     small("users from many addresses", Change::None).with_addresses(),
     small("shared outage", Change::None).with(Noise::Outage),
     small("shared outage, many addresses", Change::None).with(Noise::Outage).with_addresses(),
@@ -175,10 +183,18 @@ pub const SMALL_GOOD: [Scenario; 13] = [
     small("half of the users behind a proxy", Change::None).with_proxy(),
     small("a proxy, and a shared outage", Change::None).with(Noise::Outage).with_proxy(),
     small("a proxy, and stalls", Change::None).with(Noise::Stalls).with_proxy(),
+    small("slow warm-up", Change::None).with(Noise::WarmUp),
+    small("slow warm-up, 13 requests a second", Change::None).with(Noise::WarmUp).every(1.0 / 13.0),
+    small("a client asks for fewer fields", Change::None).with(Noise::FewerFields).with_addresses(),
+    small("many addresses, one request in 3 s", Change::None).with_addresses().every(3.0),
+    Scenario {
+        users: 30,
+        ..small("30 users at their own addresses", Change::None).with_addresses()
+    },
 ];
 
-/// Releases of a smaller site that should be stopped.
-pub const SMALL_BAD: [Scenario; 18] = [
+/// Releases of a smaller site that should be stopped, or raise a warning.
+pub const SMALL_BAD: [Scenario; 23] = [
     small("half 500s", errors(0.5)),
     small("a tenth 500s", errors(0.1)),
     small("a tenth 500s, and a scanner", errors(0.1)).with(Noise::Scanner),
@@ -197,4 +213,9 @@ pub const SMALL_BAD: [Scenario; 18] = [
     small("every answer takes 3 s", Change::Slow(1.0, 60.0)),
     small("no assets", always(Status(404))).on(ASSET),
     small("half 500s, only behind a proxy", errors(0.5)).with_proxy(),
+    small("3 × latency, 13 requests a second", Change::Slow(1.0, 3.0)).every(1.0 / 13.0),
+    small("3 × latency after a slow warm-up", Change::Slow(1.0, 3.0)).with(Noise::WarmUp),
+    small("login loses its cookie", Change::LosesNames).on("/login").with_addresses(),
+    small("search loses a JSON key", Change::LosesNames).on("/search").with_addresses(),
+    small("search is called a quarter as often", Change::Skips(0.75)).on("/search"),
 ];

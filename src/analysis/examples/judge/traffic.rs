@@ -2,7 +2,7 @@
 //! judge.
 
 use fastrand::Rng;
-use swell_analysis::{Arm, Ending, Observation, Route, Shares, Source, User, Weight};
+use swell_analysis::{Arm, Ending, Observation, Outline, Route, Shares, Source, User, Weight};
 
 use crate::scenarios::{ASSET, Change, ERROR_RATE, Noise, PATHS, Scenario};
 
@@ -29,6 +29,35 @@ pub struct Request {
     pub at_ms: u64,
     /// Whether the release's defect made it fail or slow.
     pub is_harmed: bool,
+    has_all_names: bool,
+}
+
+impl Request {
+    /// The names in the answer. One key is optional, one depends on the user, and the list may be
+    /// empty.
+    pub fn outline(&self) -> Outline {
+        let mut random = Rng::with_seed(self.user.0 ^ self.at_ms);
+        let mut outline = Outline::default();
+        let mut item = serde_json::json!({"id": 1});
+        if self.has_all_names && self.seen.ending == Ending::Status(302) {
+            outline.add_cookie("session");
+        }
+        for (key, is_given) in [
+            ("price", self.has_all_names),
+            ("sale", random.f64() < 0.9),
+            ("member", !(self.user.0 >> 32).is_multiple_of(5)),
+        ] {
+            if is_given {
+                item[key] = 1.into();
+            }
+        }
+
+        if self.seen.ending == Ending::Status(200) {
+            let items = Vec::from_iter((random.f64() < 0.8).then_some(item));
+            outline.add_json(serde_json::json!({"items": items}));
+        }
+        outline
+    }
 }
 
 /// Generates the requests of one rollout.
@@ -41,6 +70,8 @@ pub struct Traffic<'a> {
     phase: f64,
     /// End of the current stall, for the old and the new instance of each target.
     stalled_until_ms: [[u64; 2]; 2],
+    /// The requests that the new instance of each target has served.
+    served: [f64; 2],
 }
 
 /// Draws from a logistic distribution, which is close to the standard normal one but has somewhat
@@ -70,7 +101,9 @@ impl<'a> Traffic<'a> {
         for (path, percent) in PATHS {
             paths.extend((0..percent).map(|_| (path, Route::of("GET", path))));
         }
-        Self { scenario, paths, phase: random.f64(), random, people, stalled_until_ms: [[0; 2]; 2] }
+        let phase = random.f64();
+        let stalled_until_ms = [[0; 2]; 2];
+        Self { scenario, paths, phase, random, people, stalled_until_ms, served: [0.0; 2] }
     }
 
     /// The requests of one second.
@@ -93,12 +126,25 @@ impl<'a> Traffic<'a> {
         let mut requests = Vec::new();
         for n in 0..count {
             let at_ms = second * 1000 + n * 1000 / count;
-            requests.push(self.request(at_ms, shares, error_rate, latency_ms));
+            requests.extend(self.request(at_ms, shares, error_rate, latency_ms));
             if self.scenario.noise == Noise::Scanner {
                 requests.push(self.scan(at_ms));
             }
         }
+        if self.scenario.noise == Noise::FewerFields {
+            requests.push(self.ask_for_fewer_fields(second * 1000 + 999));
+        }
         requests
+    }
+
+    /// A request of a user whom the new release serves from the first step on.
+    fn ask_for_fewer_fields(&mut self, at_ms: u64) -> Request {
+        let seen = Observation {
+            shape: Route::of("GET", "/report"),
+            ..Observation::of(Ending::Status(200), Some(50_000))
+        };
+        let user = User(self.random.u64(..1 << 40) * 1_000_000);
+        Request { user, seen, is_asset: false, at_ms, is_harmed: false, has_all_names: false }
     }
 
     fn scan(&mut self, at_ms: u64) -> Request {
@@ -107,7 +153,8 @@ impl<'a> Traffic<'a> {
             shape: Route::of("GET", "/wp-admin"),
             ..Observation::of(ending, Some(1000))
         };
-        Request { user: User(self.random.u64(..)), seen, is_asset: false, at_ms, is_harmed: false }
+        let user = User(self.random.u64(..));
+        Request { user, seen, is_asset: false, at_ms, is_harmed: false, has_all_names: true }
     }
 
     fn request(
@@ -116,7 +163,7 @@ impl<'a> Traffic<'a> {
         shares: Shares,
         mut error_rate: f64,
         mut latency_ms: f64,
-    ) -> Request {
+    ) -> Option<Request> {
         let random = &mut self.random;
         // Of 20,000 users, the most active one sends 4 % of the requests, and the top 1 % send 22
         // %.
@@ -158,8 +205,14 @@ impl<'a> Traffic<'a> {
                 latency_ms *= factor;
                 true
             }
+            Change::Skips(share) if is_changed && random.f64() < share => return None,
+            Change::LosesNames => is_changed,
             _ => false,
         };
+        if self.scenario.noise == Noise::WarmUp && arm == Arm::New {
+            latency_ms += 400.0 * libm::exp(self.served[target] / -300.0);
+            self.served[target] += 1.0;
+        }
 
         let latency_us = Some((latency_ms * 1000.0) as u64 + stalled_ms * 1000);
         let seen = Observation {
@@ -168,7 +221,9 @@ impl<'a> Traffic<'a> {
             is_identified: true,
             ..Observation::of(ending, latency_us)
         };
-        Request { user: person.user, seen, is_asset: path == ASSET && !failed, at_ms, is_harmed }
+        let is_asset = path == ASSET && !failed;
+        let has_all_names = !(is_harmed && matches!(self.scenario.change, Change::LosesNames));
+        Some(Request { user: person.user, seen, is_asset, at_ms, is_harmed, has_all_names })
     }
 }
 

@@ -98,8 +98,31 @@ fn failing_canary_is_worse_within_seconds() {
 #[test]
 fn slow_canary_is_worse_even_below_the_old_p99() {
     for bake in canaries() {
-        assert!(bake.seconds_to_find(Symptom::Latency, (0.0, 150.0)) <= 20);
+        // A small gap may be a warm-up until about 150 requests have shown no trend.
+        assert!(bake.seconds_to_find(Symptom::Latency, (0.0, 150.0)) <= 45);
+        assert!(bake.seconds_to_find(Symptom::Latency, (0.0, 900.0)) <= 20);
     }
+}
+
+/// The new release is 100 ms slower at first, and `lasting_ms` slower in the end.
+fn warming(lasting_ms: f64) -> impl Fn(u64) -> Behavior {
+    move |second| (0.0, 50.0 + lasting_ms + 100.0 * libm::exp(second as f64 / -50.0))
+}
+
+#[test]
+fn release_that_warms_up_is_neither_worse_nor_suspect_while_it_does_or_afterward() {
+    for seconds in [60, 240] {
+        for seed in 0..5 {
+            let finding = Bake { seconds, ..bake(CANARY, 0) }.run(seed, warming(0.0)).1;
+            assert!(finding >= Finding::Leaning, "seed {seed}, {seconds} s: {finding:?}");
+        }
+    }
+}
+
+#[test]
+fn release_that_is_still_slow_when_it_is_warm_is_worse() {
+    let finding = Bake { seconds: 360, ..bake(CANARY, 0) }.run(1, warming(100.0)).1;
+    assert_eq!(finding, Finding::Worse(Symptom::Latency));
 }
 
 #[test]

@@ -2,9 +2,13 @@
 
 use crate::{
     concern::{Concern, Count, Severity, Symptom},
-    plain, sequential,
+    limits::Rules,
+    plain,
+    report::Report,
+    sequential,
     signal::{Case, Notes, Signal},
     totals::Totals,
+    warm_up::Trend,
     wide,
 };
 
@@ -28,21 +32,35 @@ impl Signal for Latency {
             return Vec::new();
         }
 
-        let severity = if is_proven(case, notes) {
-            Severity::RollBack
-        } else if plain::is_slower(report, old, rules.limits) {
-            Severity::PauseAtEnd
-        } else {
-            return Vec::new();
+        let found = match case.warm_up.trend {
+            // The evidence is about a state that is passing, so it must not prolong the bake.
+            Trend::Shrinking => severity(case, &mut notes.scratch()).map(|_| Severity::Warn),
+            Trend::Unclear => severity(case, notes).map(|_| Severity::PauseAtEnd),
+            Trend::Steady | Trend::SteadySince(_) => severity(case, notes),
         };
+        let Some(severity) = found else { return Vec::new() };
+        let symptom = if severity == Severity::Warn { Symptom::WarmUp } else { Symptom::Latency };
 
         let slow_us = rules.limits.slow_us(old.latencies.quantile(0.5).unwrap_or_default());
         let new = Count::slow(&report.new, slow_us);
-        vec![Concern::new(Symptom::Latency, severity, new, Count::slow(old, slow_us))]
+        vec![Concern::new(symptom, severity, new, Count::slow(old, slow_us))]
     }
 }
 
-fn is_proven(Case { report, rules, .. }: &Case<'_>, notes: &mut Notes) -> bool {
+/// What the latencies after the warm-up call for.
+fn severity(case: &Case<'_>, notes: &mut Notes) -> Option<Severity> {
+    let Case { report, old, rules, .. } = case;
+    let (warm_at, is_proven) = match case.warm_up.trend {
+        Trend::SteadySince(at) => (at, is_proven(&report.since(at), rules, notes)),
+        _ => (0, is_proven(report, rules, notes)),
+    };
+    if is_proven {
+        return Some(Severity::RollBack);
+    }
+    plain::is_slower(report, old, rules.limits, warm_at).then_some(Severity::PauseAtEnd)
+}
+
+fn is_proven(report: &Report, rules: &Rules, notes: &mut Notes) -> bool {
     if !rules.shares.has_control() {
         return wide::is_slower(report, rules.limits);
     }

@@ -78,6 +78,9 @@ fn unusual(case: &Case<'_>, old: &Totals) -> Option<Concern> {
 }
 
 fn slowness(case: &Case<'_>) -> Option<Concern> {
+    if case.warm_up.may_be_cold() {
+        return None;
+    }
     let main = &case.report.main_clients;
     let slow_us = threshold_us(main, case.rules.limits)?;
     risen(case, Symptom::Latency, Count::slow(&main.new, slow_us), Count::slow(&main.old, slow_us))

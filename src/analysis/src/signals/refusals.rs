@@ -18,7 +18,7 @@ pub(super) struct Refusals;
 
 impl Signal for Refusals {
     fn budget(&self) -> f64 {
-        0.05
+        0.04
     }
 
     fn examine(&self, case: &Case<'_>, notes: &mut Notes) -> Vec<Concern> {

@@ -23,13 +23,13 @@ pub(super) struct RouteLatency;
 
 impl Signal for RouteLatency {
     fn budget(&self) -> f64 {
-        0.05
+        0.04
     }
 
     fn examine(&self, case: &Case<'_>, notes: &mut Notes) -> Vec<Concern> {
         let Case { report, rules, .. } = case;
         let mut concerns = Vec::new();
-        if !rules.has_sequential_tests() {
+        if !rules.has_sequential_tests() || case.warm_up.may_be_cold() {
             return concerns;
         }
 

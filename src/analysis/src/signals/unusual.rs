@@ -18,7 +18,7 @@ pub(super) struct Unusual;
 
 impl Signal for Unusual {
     fn budget(&self) -> f64 {
-        0.05
+        0.04
     }
 
     fn examine(&self, case: &Case<'_>, notes: &mut Notes) -> Vec<Concern> {

@@ -13,7 +13,9 @@ use crate::open::Open;
 
 /// Way in which a release is worse. `shared-errors` means that the errors of both releases jumped.
 /// `main-clients` means that the busiest addresses fare worse, and `ignored-errors` that the
-/// additional errors could be a stranger's.
+/// additional errors could be a stranger's. `names-lost` means that answers lack a JSON key or a
+/// cookie, `route-use` that users call a route far less or far more, and `warm-up` that the release
+/// is slower but catching up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SymptomView {
@@ -24,6 +26,9 @@ pub enum SymptomView {
     SharedErrors,
     MainClients,
     IgnoredErrors,
+    NamesLost,
+    RouteUse,
+    WarmUp,
 }
 
 impl From<Symptom> for SymptomView {
@@ -36,6 +41,9 @@ impl From<Symptom> for SymptomView {
             Symptom::SharedErrors => Self::SharedErrors,
             Symptom::MainClients => Self::MainClients,
             Symptom::IgnoredErrors => Self::IgnoredErrors,
+            Symptom::LostNames => Self::NamesLost,
+            Symptom::RouteUse => Self::RouteUse,
+            Symptom::WarmUp => Self::WarmUp,
         }
     }
 }

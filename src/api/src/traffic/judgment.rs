@@ -19,7 +19,7 @@ use swell_values::{
     units::{BasisPoints, Millis},
 };
 
-use crate::remedy;
+use crate::{processes::route_use, remedy};
 
 /// The evidence of a bake during maintenance.
 pub(crate) const MAINTENANCE: &str = "not judged, because users got the maintenance page";
@@ -117,6 +117,9 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
     if let Some(ignored) = ignored_errors(evidence) {
         text += &format!("; {}", concern(ignored, evidence, compared));
     }
+    if let Some(warm_up) = concerns.iter().find(|concern| concern.symptom == Symptom::WarmUp) {
+        text += &format!("; {}", concern(warm_up, evidence, compared));
+    }
     if let Some(region) = &evidence.region {
         text += &format!(", measured in {region}");
     }
@@ -138,7 +141,8 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
 
 /// The warning about failures that did not count, unless the judge found something else.
 fn ignored_errors(evidence: &TrafficEvidence) -> Option<&Concern> {
-    evidence.details.concerns.first().filter(|concern| concern.symptom == Symptom::IgnoredErrors)
+    let first = evidence.details.concerns.iter().find(|concern| concern.symptom != Symptom::WarmUp);
+    first.filter(|concern| concern.symptom == Symptom::IgnoredErrors)
 }
 
 /// Describes a bake by its totals. Verdicts of version 0.1.0 have nothing else.
@@ -215,6 +219,17 @@ pub fn concern(concern: &Concern, evidence: &TrafficEvidence, compared: &Compare
         Symptom::IgnoredErrors => {
             format!("in all, {new} failed {of_new} and {old} {of_old}{when}, but {IGNORED_ERRORS}")
         }
+        Symptom::LostNames => format!(
+            "{new} no longer gives the {}{route}: {} addresses got an answer without that, and {of_old} from {old}",
+            Vec::from_iter(concern.lost.iter().map(ToString::to_string)).join(", the "),
+            concern.new.affected
+        ),
+        Symptom::RouteUse => route_use(
+            concern.route.as_deref().unwrap_or_default(),
+            concern.use_percent.unwrap_or_default(),
+            new,
+        ),
+        Symptom::WarmUp => format!("{new} is slower, but is catching up as it warms up"),
     }
 }
 
@@ -239,7 +254,10 @@ fn traffic_hint(traffic: &TrafficEvidence, rollout: &RolloutHead, logs: &str) ->
     let accept = format!("if that is intended, accept it with `swell promote {}`", rollout.id);
     let symptom = match traffic.assessment.finding {
         Finding::Worse(symptom) | Finding::Suspect(symptom) => symptom,
-        Finding::Leaning | Finding::Fine => traffic.details.concerns.last()?.symptom,
+        Finding::Leaning | Finding::Fine => {
+            let mut symptoms = traffic.details.concerns.iter().map(|concern| concern.symptom);
+            symptoms.rfind(|symptom| !matches!(symptom, Symptom::RouteUse | Symptom::WarmUp))?
+        }
         Finding::TooFewRequests => {
             return Some(
                 "send more requests, or raise `bake` or `traffic` in the pipeline file".to_owned(),
@@ -256,10 +274,13 @@ fn traffic_hint(traffic: &TrafficEvidence, rollout: &RolloutHead, logs: &str) ->
         Symptom::Latency if traffic.details.severity() == Some(Severity::Pause) => {
             format!("find out what slows the route down; {accept}")
         }
-        Symptom::Latency => format!(
+        Symptom::Latency | Symptom::WarmUp => format!(
             "find out what slows service {service} down; if that is expected, raise `analysis.p99` in the pipeline file"
         ),
-        Symptom::Unusual => format!("find out why service {service} answers differently; {accept}"),
+        Symptom::LostNames => format!("check whether clients still need that name; {accept}"),
+        Symptom::Unusual | Symptom::RouteUse => {
+            format!("find out why service {service} answers differently; {accept}")
+        }
         Symptom::Assets => format!("check whether the package lacks its static files; {accept}"),
         Symptom::SharedErrors => format!("look for a common cause with {logs}"),
     })
@@ -575,6 +596,12 @@ pub fn event_sentence(event: &Event) -> Option<String> {
         (_, "main-clients") => format!(
             "the new release served the busiest addresses worse than the old release{examples}"
         ),
+        (_, "names-lost") => {
+            format!("the new release's answers{route} have lost a JSON key or a cookie")
+        }
+        (_, "route-use") => {
+            route_use(data(DataKey::Route), data(DataKey::Percent).parse().ok()?, release)
+        }
         (_, "assets-missing") => "the new release served none of its assets".to_owned(),
         (_, "not-judged") if number(DataKey::Failed) > 0 => {
             format!("not judged: the new release failed {failed}")

@@ -148,6 +148,7 @@ pub enum FindingView {
     UnusualAnswers,
     AssetsMissing,
     WorseForMainClients,
+    NamesLost,
     Leaning,
     TooFewRequests,
     Fine,
@@ -173,6 +174,12 @@ impl From<Finding> for FindingView {
             Finding::Worse(Symptom::MainClients) | Finding::Suspect(Symptom::MainClients) => {
                 Self::WorseForMainClients
             }
+            Finding::Worse(Symptom::LostNames) | Finding::Suspect(Symptom::LostNames) => {
+                Self::NamesLost
+            }
+            // These symptoms only warn.
+            Finding::Worse(Symptom::RouteUse | Symptom::WarmUp)
+            | Finding::Suspect(Symptom::RouteUse | Symptom::WarmUp) => Self::Fine,
             Finding::Leaning => Self::Leaning,
             Finding::TooFewRequests => Self::TooFewRequests,
             Finding::Fine => Self::Fine,

@@ -17,6 +17,11 @@ impl MediaType {
         matches!(self.0.as_str(), "text/html" | "application/xhtml+xml")
     }
 
+    /// Whether the body is one JSON value, which a stream of JSON lines is not.
+    pub fn is_json(&self) -> bool {
+        self.0.ends_with("/json") || self.0.ends_with("+json")
+    }
+
     pub fn is_absent(&self) -> bool {
         self.0.is_empty()
     }

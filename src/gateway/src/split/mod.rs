@@ -2,6 +2,7 @@
 //! outcomes that the judge receives. The servers reach the verdict.
 
 pub mod asset;
+pub mod inspection;
 pub mod tally;
 pub mod trial;
 pub mod visitor;

@@ -17,7 +17,10 @@ use hyper::{
 use swell_analysis::{Class, Ending, HANG_US_MIN, Observation, Route, Source, User};
 use swell_system::clock::unix_ms;
 
-use super::trial::{Assignment, LiveTrial};
+use super::{
+    inspection::Inspection,
+    trial::{Assignment, LiveTrial},
+};
 use crate::{
     instances::{balance::Candidate, pools::Wanted},
     protocol::body::ClientBody,
@@ -68,6 +71,8 @@ pub struct Tally {
     /// The attempt, until the metrics have counted it.
     attempt: Option<Attempt>,
     counted_as: Option<Ending>,
+    /// Set while the body of a sampled answer is being copied.
+    inspection: Option<Box<Inspection>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +112,7 @@ impl Tally {
             waited_us: 0,
             attempt: None,
             counted_as: None,
+            inspection: None,
         };
         tally.assign(assignment, instance);
         tally
@@ -216,6 +222,18 @@ impl Tally {
         }
         let is_stream = status == 101 || response.body().size_hint().exact().is_none();
         self.phase = Phase::Receiving(Receiving { so_far, at_end, is_stream });
+        self.inspection =
+            self.inspect(so_far, response.headers()).filter(Inspection::wants_body).map(Box::new);
+    }
+
+    /// Begins to inspect the answer, if the trial samples it. A retry may have gone to the other
+    /// release, whose answer says nothing about the user's arm.
+    fn inspect(&self, ending: Ending, headers: &HeaderMap) -> Option<Inspection> {
+        let (trial, user) = self.judged.as_ref()?;
+        if trial.is_new(*user) != self.instance.as_ref()?.is_new {
+            return None;
+        }
+        trial.inspect(*user, &self.observation(ending, false), headers)
     }
 
     /// Notes that the client is ready for more of the body, and that the instance is not.
@@ -226,8 +244,12 @@ impl Tally {
     }
 
     /// Notes a part of the body.
-    pub fn received<T>(&mut self, frame: &Frame<T>) {
+    pub fn received(&mut self, frame: &Frame<impl AsRef<[u8]>>) {
         self.stop_waiting();
+        if let Some((inspection, part)) = self.inspection.as_mut().zip(frame.data_ref()) {
+            inspection.copy(part.as_ref());
+            self.inspection.take_if(|inspection| !inspection.wants_body());
+        }
         let Phase::Receiving(receiving) = &mut self.phase else { return };
         if !self.request.is_grpc {
             receiving.at_end = receiving.so_far;

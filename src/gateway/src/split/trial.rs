@@ -13,7 +13,7 @@ use hyper::HeaderMap;
 use parking_lot::Mutex;
 use swell_analysis::{
     Arm, Class, Ending, Familiarity, Floods, Fuse, Observation, Recorder, Route, Shares, Source,
-    Sources, User, Weight,
+    Sources, Survey, User, Weight,
 };
 use swell_records::rollout::Split;
 use swell_system::clock::unix_ms;
@@ -24,11 +24,14 @@ use swell_wire::routing::{
 };
 use tokio::sync::Notify;
 
-use super::visitor::{IdSource, Visitor};
+use super::{
+    inspection::Inspection,
+    visitor::{IdSource, Visitor},
+};
 use crate::{
     clock,
     instances::pools::Wanted,
-    telemetry::measure::{Meters, ReleaseMeter},
+    telemetry::measure::{Meters, ReleaseMeter, unix_second},
 };
 
 /// How much of the old release's recent traffic serves as the baseline of a bake.
@@ -45,8 +48,8 @@ pub struct Assignment {
     pub judged: Option<(Arc<LiveTrial>, User)>,
 }
 
-/// One version of a service's trial. The next version inherits the fuse and the recorder if they
-/// still apply.
+/// One version of a service's trial. The next version inherits the fuse, the recorder and the
+/// survey if they still apply.
 #[derive(Debug)]
 pub struct LiveTrial {
     service: ServiceKey,
@@ -58,6 +61,7 @@ pub struct LiveTrial {
     preview_token: String,
     id_source: IdSource,
     bake: Option<Arc<Bake>>,
+    survey: Arc<Mutex<Survey>>,
     fuse: Arc<SharedFuse>,
     /// Whether outcomes count toward the fuse. A blown fuse stays blown either way.
     is_fuse_active: bool,
@@ -141,6 +145,11 @@ impl LiveTrial {
                 })
         });
 
+        // A pause takes the users off the new release. Counting then starts again, because a person
+        // may remove the cause.
+        let continued = before.filter(|before| before.shares.weight <= here.shares.weight);
+        let survey = continued.map(|before| Arc::clone(&before.survey)).unwrap_or_default();
+
         let has_both_arms = Weight::ZERO < here.shares.weight && here.shares.weight < Weight::ALL;
         Some(Self {
             service: service.clone(),
@@ -152,6 +161,7 @@ impl LiveTrial {
             preview_token,
             id_source: IdSource::of(split.sticky.as_ref()),
             bake,
+            survey,
             fuse: before.map_or_else(|| SharedFuse::new(meters), |before| Arc::clone(&before.fuse)),
             is_fuse_active: split.has_fuse && !split.is_irreversible && has_both_arms,
             floods: before.map(|before| Arc::clone(&before.floods)).unwrap_or_default(),
@@ -212,6 +222,19 @@ impl LiveTrial {
         self.old.is_hung(shape, if has_slack { wait_us / WARM_UP_SLACK } else { wait_us })
     }
 
+    /// Begins to inspect an answer whose `headers` have come, if it is sampled.
+    pub fn inspect(
+        &self,
+        user: User,
+        seen: &Observation<'_>,
+        headers: &HeaderMap,
+    ) -> Option<Inspection> {
+        let familiarity = self.old.familiarity(seen);
+        let arm = self.shares.arm(user);
+        let ticket = self.survey.lock().ticket(arm, seen, &familiarity, unix_second())?;
+        Some(Inspection::begin(Arc::clone(&self.survey), ticket, headers))
+    }
+
     /// Records an exchange for the fuse, and for the judge if a round is running. `familiarity`
     /// comes from the release that handled the exchange.
     pub fn record(
@@ -221,6 +244,7 @@ impl LiveTrial {
         mut familiarity: Familiarity,
         now_ms: u64,
     ) {
+        let own_route = familiarity.route;
         if self.is_new(user) {
             let has_many_sources = familiarity.has_many_sources;
             familiarity = self.old.familiarity(seen);
@@ -233,6 +257,7 @@ impl LiveTrial {
 
         if let Some(bake) = &self.bake {
             bake.recorder.lock().observe(user, seen, &familiarity, now_ms);
+            self.survey.lock().observe(user, self.shares.weight, seen, &familiarity, own_route);
         }
         if self.is_fuse_active {
             self.record_for_fuse(user, seen, &familiarity);
@@ -290,6 +315,9 @@ impl LiveTrial {
         let bake = self.bake.as_deref();
         let mut report = bake.map(|bake| bake.recorder.lock().report()).unwrap_or_default();
         report.is_flooded = bake.is_some_and(|bake| self.was_flooded_within(bake.began.elapsed()));
+        if bake.is_some() {
+            self.survey.lock().add_to(&mut report);
+        }
         TrialReport {
             service: self.service.clone(),
             rollout: self.rollout,

@@ -3,6 +3,7 @@
 
 mod affinity;
 mod floods;
+mod names;
 mod outcomes;
 mod skew;
 

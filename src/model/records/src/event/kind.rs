@@ -479,7 +479,7 @@ names! {
     RolloutSecretReplaced => "rollout.secret-replaced",
     /// A person or a gate paused a rollout.
     RolloutPaused => "rollout.paused",
-    /// A release's processes look worse than those of the old release, but its rollout continues.
+    /// A release's processes or the use of a route look suspect, but its rollout continues.
     RolloutWarned => "rollout.warned",
     /// A paused rollout was resumed.
     RolloutResumed => "rollout.resumed",

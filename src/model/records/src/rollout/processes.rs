@@ -1,5 +1,5 @@
-//! What a rollout keeps from the comparison of its releases' processes. These records hold no
-//! output of a service, because everybody who sees the rollout may read them.
+//! What a rollout keeps from the comparison of its releases' processes, and its other warnings.
+//! These records hold no output of a service, because everybody who sees the rollout may read them.
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -14,6 +14,9 @@ pub const WARNINGS_MAX: usize = 16;
 pub struct ProcessFindings {
     /// At most one for each service and signal.
     pub warnings: Vec<ProcessEvidence>,
+    /// What the judge found in the use of routes, at most once for each route.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<RouteWarning>,
     /// The errors that began with the rollout, in the content store. Never shown, because a
     /// digest gives access to its content.
     pub new_errors: Option<Digest>,
@@ -30,6 +33,15 @@ impl ProcessFindings {
         self.warnings.len() < WARNINGS_MAX
             && !self.warnings.iter().any(|known| known.has_subject_of(warning))
     }
+}
+
+/// The new release's users call a route far less often than the old one's, or far more.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteWarning {
+    pub service: ServiceName,
+    pub route: String,
+    /// How often they call it, as a percentage of how often the old release's users do.
+    pub percent: u32,
 }
 
 /// How the processes of a service are worse in the new release.

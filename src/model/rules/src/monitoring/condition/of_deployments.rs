@@ -13,7 +13,7 @@ use super::{Cause, Finding};
 use crate::{
     control_plane::detachment::Comparison,
     monitoring::{
-        diagnosis::Diagnosis,
+        diagnosis::{self, Diagnosis},
         health::{DeploymentHealth, ServiceHealth},
         remedy,
     },
@@ -40,7 +40,9 @@ pub(super) fn find<T: ReadTables>(
             }
         }
     }
-    if let Some(warning) = diagnosis.warnings.first() {
+    // The rollout has told people about routes, and such a change may be intended.
+    let mut warnings = diagnosis.warnings.iter();
+    if let Some(warning) = warnings.find(|it| !matches!(it, diagnosis::Cause::RouteUse { .. })) {
         let id = deployment.id();
         let cause = Cause::Warning { deployment: id.clone() };
         found.push(Finding {

@@ -4,7 +4,7 @@ use strum::IntoStaticStr;
 use swell_records::{
     data::VolumeName,
     health::MemoryKill,
-    rollout::{TargetSample, migration::Migration},
+    rollout::{TargetSample, migration::Migration, processes::RouteWarning},
 };
 use swell_values::{
     ids::{DeploymentId, FlagName, ReleaseId, RolloutId, TargetName, TaskId},
@@ -114,6 +114,11 @@ pub enum Cause {
         run: TaskId,
         target: TargetName,
     },
+    /// During its rollout, the users of `release` called a route far less often, or far more.
+    RouteUse {
+        release: ReleaseId,
+        warning: RouteWarning,
+    },
 }
 
 /// What is wrong with an accessory.
@@ -183,7 +188,7 @@ impl Cause {
             Self::TargetFails(_) | Self::RollbackMadeWorse(_) | Self::OutageElsewhere(_) => 6,
             Self::Release { .. } | Self::OldReleaseFails { .. } | Self::BothReleasesFail => 7,
             Self::OutageEnded | Self::NoInstance | Self::Unexplained => 9,
-            Self::JobFails { .. } | Self::JobStalled { .. } => 10,
+            Self::JobFails { .. } | Self::JobStalled { .. } | Self::RouteUse { .. } => 10,
         }
     }
 

@@ -10,7 +10,7 @@
 //! - `of_outages`: machines, accessories, callees and a running migration
 //! - `of_releases`: rollouts, settings and the release
 //! - `of_watch`: what the watch over a rollout has found
-//! - `of_warnings`: memory kills and scheduled jobs, which may harm no request
+//! - `of_warnings`: memory kills, scheduled jobs and the use of routes, which may harm no request
 
 mod cause;
 mod of_outages;
@@ -69,7 +69,8 @@ impl Diagnosis {
         }
 
         let kill = of_warnings::memory_kill(&case).filter(|kill| !causes.contains(kill));
-        let warnings = kill.into_iter().chain(of_warnings::jobs(&case)?).collect();
+        let mut warnings = Vec::from_iter(kill.into_iter().chain(of_warnings::jobs(&case)?));
+        warnings.extend(of_warnings::routes(&case)?);
         Ok(Self { causes, warnings })
     }
 }

@@ -1,9 +1,11 @@
-//! Finds memory kills, and scheduled jobs that fail or stand still. Users may notice neither.
+//! Finds what may fail no request: memory kills, scheduled jobs that fail or stand still, and
+//! routes whose use has changed.
 
 use swell_records::{
     condition::kind::LISTED_FOR,
     health::MemoryKill,
-    tables::{ReadTables, TablesError},
+    rollout::RolloutHead,
+    tables::{ReadTables, TablesError, key},
     task::{TaskExit, TaskHistory, TaskRun, Trigger},
 };
 use swell_values::{ids::TargetName, units::Millis};
@@ -28,6 +30,23 @@ fn kill_within<T: ReadTables>(case: &Case<'_, T>, time: Millis) -> Option<Cause>
     let kill: &MemoryKill = case.deployment.memory_kill.as_deref()?;
     let counts = case.is_within(kill.at, time) && case.deployment.may_serve(&kill.release);
     counts.then(|| Cause::MemoryKill(kill.clone()))
+}
+
+/// The warnings about routes of the running rollout, or of the one that brought the stable release
+/// within a day.
+pub(super) fn routes<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, TablesError> {
+    let deployment = case.deployment;
+    let deployed = deployment.history.iter().find(|past| {
+        deployment.stable.as_ref() == Some(&past.release) && case.is_within(past.at, LISTED_FOR)
+    });
+    let Some(id) = deployment.rollout.or(deployed.map(|past| past.rollout)) else {
+        return Ok(Vec::new());
+    };
+    let Some(RolloutHead { release, findings, .. }) = case.tables.get(&key(id.0))? else {
+        return Ok(Vec::new());
+    };
+    let cause = |warning| Cause::RouteUse { release: release.clone(), warning };
+    Ok(findings.routes.into_iter().map(cause).collect())
 }
 
 /// One cause for each job that stands still, or whose last run failed on the stable release.

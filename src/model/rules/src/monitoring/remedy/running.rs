@@ -315,6 +315,7 @@ pub(super) fn for_change<T: ReadTables>(
             joined(vec![Look::Task(run).into(), fix], go_back(tables, deployment)?)
         }
         Cause::JobFails { run, .. } => vec![Look::Task(run).into()],
+        Cause::RouteUse { .. } => Vec::new(),
         Cause::JobStalled { target, .. } => {
             let is_lost = is_lost(tables, &target)?;
             away(target, is_lost)

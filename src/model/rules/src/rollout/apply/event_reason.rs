@@ -66,7 +66,9 @@ impl EventReason for Evidence {
                             "more-errors"
                         }
                         Symptom::MainClients => "main-clients",
-                        Symptom::Latency => "slower",
+                        Symptom::Latency | Symptom::WarmUp => "slower",
+                        Symptom::LostNames => "names-lost",
+                        Symptom::RouteUse => "route-use",
                         Symptom::Unusual => "unusual-answers",
                         Symptom::Assets => "assets-missing",
                     },

@@ -25,6 +25,7 @@ use swell_values::{
 use super::{
     backward,
     event_reason::EventReason,
+    findings,
     interrupt::{interrupt, recall_workers},
     steps::{
         end, illegal, move_to, named_event, open, open_batch, open_head, pause, save, save_head,
@@ -242,6 +243,11 @@ fn judge<T: Tables>(
         at,
     });
 
+    if let Evidence::Traffic(traffic) = &evidence
+        && verdict != Verdict::Fail
+    {
+        findings::warn_of_routes(context, &mut rollout.head, traffic);
+    }
     act_on_verdict(context, rollout, gate, verdict, evidence)
 }
 

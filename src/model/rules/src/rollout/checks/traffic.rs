@@ -148,12 +148,18 @@ fn rank(result: &TrafficEvidence) -> u8 {
         Finding::Suspect(_) if result.details.severity() == Some(Severity::Pause) => 1,
         Finding::Suspect(_) => 2,
         Finding::Leaning | Finding::Fine if is_obscured(result) => 3,
-        Finding::Leaning => 4,
+        Finding::Leaning | Finding::Fine if has_route_warning(result) => 4,
+        Finding::Leaning => 5,
         // `Fine` ranks before `TooFewRequests`, so that one idle service does not leave the release
         // unjudged.
-        Finding::Fine => 5,
-        Finding::TooFewRequests => 6,
+        Finding::Fine => 6,
+        Finding::TooFewRequests if has_route_warning(result) => 7,
+        Finding::TooFewRequests => 8,
     }
+}
+
+fn has_route_warning(result: &TrafficEvidence) -> bool {
+    result.details.concerns.iter().any(|concern| concern.symptom == Symptom::RouteUse)
 }
 
 /// Whether a difference may not show, because both releases fail or because failures were ignored.
