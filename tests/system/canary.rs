@@ -4,6 +4,7 @@
 mod clients;
 mod full;
 mod incidents;
+mod shared_data;
 mod shop;
 mod signals;
 mod watch;

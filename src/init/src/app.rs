@@ -37,6 +37,8 @@ pub struct App<'v> {
     /// Keeps the files of a framework that has its own place for its database. It runs once the
     /// application has its stores.
     pub keep_database: Option<fn(&mut App<'_>)>,
+    /// Whether its framework or its image is made to run it in several processes.
+    pub has_several_processes: bool,
     /// Whether the build loads the application, and so needs its variables.
     pub build_loads_app: bool,
     /// Whether its framework listens on the port in `PORT`, although its code does not show that.
@@ -66,6 +68,7 @@ impl<'v> App<'v> {
             dependencies: String::new(),
             implied: Vec::new(),
             keep_database: None,
+            has_several_processes: false,
             build_loads_app: false,
             reads_port: false,
             has_final_command: false,
@@ -316,6 +319,8 @@ impl<'v> App<'v> {
                 self.draft.services.push(worker);
             }
         }
+        let own = self.draft.services.iter_mut().collect();
+        data::share_among_releases(own, self.has_several_processes, &self.dependencies);
 
         if let Some(first) = self.draft.services.first()
             && !self.migration.is_empty()

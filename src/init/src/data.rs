@@ -35,6 +35,17 @@ const OLD_SQLALCHEMY: &str =
 const LOG_FILE: &str = r"--(?:error-)?log-?file[= ]([\w./][^\s;]*)";
 /// Files that a data directory would freeze at their first version.
 const SOURCE_FILE: &str = r"\.(py|rb|js|mjs|ts|go|rs|php|sql|prisma|html)$";
+/// The option with which a server starts more than one process.
+const SEVERAL_WORKERS: &str =
+    r"\b(gunicorn|uvicorn|hypercorn|puma)\b.* (--workers[= ]|-w ?)([2-9]|[1-9]\d)";
+/// Libraries for a store that only one process may have open.
+const EXCLUSIVE_STORE: &str =
+    r"(?i)duckdb|leveldb|rocksdb|plyvel|tinydb|chromadb|zodb|pglite|nedb|lowdb|\w+-level\b";
+/// The data directory of a database server, which an image may run beside its application.
+const SERVER_DIRECTORY: &str =
+    r"/(postgres(ql)?|pgdata|mysql|mariadb|mongo(db)?|redis|valkey|elasticsearch)(/|$)";
+/// The name or command of a process that starts jobs on time. It may lock its schedule's file.
+const SCHEDULER: &str = r"beat\b|\b(clock|cron|scheduler)\b";
 /// Maximum number of places that are read at which code names a SQLite file.
 const SQLITE_MENTIONS_MAX: usize = 32;
 
@@ -152,11 +163,37 @@ pub fn check_local_state(draft: &mut Draft, web: &mut Service, code: &str) {
     }
 }
 
+/// Whether the command `line` starts a server with several processes.
+pub fn starts_several_processes(line: &str) -> bool {
+    matches(SEVERAL_WORKERS, line)
+}
+
+/// Lets the services `own`, which run the project's own code, start beside their old instances.
+///
+/// An application that runs several processes already shares its uploads and SQLite files among
+/// them, so two of its releases can share them too. `is_known_to_share` says that its framework or
+/// its image works that way. Without any evidence, a service stays in place: it may keep its state
+/// in memory, and overwrite what the other release has saved.
+pub fn share_among_releases(own: Vec<&mut Service>, is_known_to_share: bool, dependencies: &str) {
+    let names = Vec::from_iter(own.iter().flat_map(|service| service.data.keys()));
+    let is_shared_by_services = BTreeSet::from_iter(&names).len() < names.len();
+    let has_workers = own.iter().any(|service| starts_several_processes(&service.command_line()));
+    let can_share = (is_known_to_share || is_shared_by_services || has_workers)
+        && !matches(EXCLUSIVE_STORE, dependencies);
+
+    for service in own.into_iter().filter(|service| !service.data.is_empty()) {
+        let has_server = service.data.values().flatten().any(|it| matches(SERVER_DIRECTORY, it));
+        let description = format!("{} {}", service.name, service.command_line());
+        let is_scheduler = service.ports.is_empty() && matches(SCHEDULER, &description);
+        service.shares_data = can_share && !has_server && !is_scheduler;
+    }
+}
+
 /// Reports the services whose command logs to a file, which disappears with a failed instance.
 pub fn check_log_files(draft: &mut Draft) {
     let mut notes = Vec::new();
     for service in &draft.services {
-        let line = [&service.command[..], &service.args[..]].concat().join(" ");
+        let line = service.command_line();
         if let Some(path) = capture(LOG_FILE, &line).filter(|path| !path.starts_with("/dev/")) {
             notes.push(format!(
                 "service.{}: `swell logs` cannot show {path}, so remove that option of its command",

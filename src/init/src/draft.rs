@@ -111,6 +111,8 @@ pub struct Service {
     pub secret_files: BTreeMap<String, String>,
     /// The data directories by name, each with the path at which it is mounted, if any.
     pub data: BTreeMap<String, Option<String>>,
+    /// Whether two releases may use `data` at once, so that the new one starts beside the old one.
+    pub shares_data: bool,
     pub disposable: Vec<String>,
     pub probe: Probe,
     /// Further keys, with their values in TOML.
@@ -121,6 +123,11 @@ impl Service {
     /// A service without settings.
     pub fn named(name: &str) -> Self {
         Self { name: name_from(name), ..Self::default() }
+    }
+
+    /// The command and its arguments, as one text.
+    pub fn command_line(&self) -> String {
+        [&self.command[..], &self.args[..]].concat().join(" ")
     }
 
     /// Whether the variable has a value or a secret.

@@ -40,6 +40,9 @@ pub fn render(draft: &Draft, branch: &str, environment: &str) -> String {
     draft.tasks.iter().for_each(|task| file.task(task));
 
     file.section("Each push to this branch is deployed. A release that fails is rolled back.");
+    if draft.services.iter().any(|service| !service.data.is_empty() && !service.shares_data) {
+        file.comment("If it may have changed its data, the rollout pauses for you instead.");
+    }
     file.line(format!("[deploy.{}]", key(environment)));
     file.list("auto", &[branch.to_owned()]);
     file.optional("before", &draft.before);
@@ -198,6 +201,11 @@ impl File {
                 let path = path.clone().unwrap_or_else(|| format!("./.{name}"));
                 self.text(&format!("data.{name}"), &path);
             }
+        }
+        if service.shares_data {
+            self.comment("Two releases share the data for a while, so that they can be compared.");
+            self.comment("Remove the next line if only one process may have it open.");
+            self.text("start", "beside");
         }
         self.list("disposable", &service.disposable);
     }

@@ -93,7 +93,7 @@ fn summary(draft: &Draft) -> Vec<String> {
 }
 
 fn describe(service: &Service) -> String {
-    let command = [&service.command[..], &service.args[..]].concat().join(" ");
+    let command = service.command_line();
     let mut parts = vec![match (&service.site, &service.image) {
         (Some(_), _) => "static files".to_owned(),
         (None, Some(image)) if service.command.is_empty() => image.clone(),

@@ -59,6 +59,7 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
         app.migration.clear();
     }
     image.describe(&mut app.web);
+    app.has_several_processes |= image.starts_several_processes();
 
     let mut draft = app.finish();
     for service in &mut draft.services {
@@ -196,6 +197,11 @@ impl Image {
         let line = self.command_line();
         let is_shell = matches(r"\A(/bin/)?(ba)?sh\z", &line);
         !self.summary.config.cmd.is_empty() && !is_shell && !matches(DEVELOPS, &line)
+    }
+
+    /// Whether the Dockerfile's command starts a server with several processes.
+    pub fn starts_several_processes(&self) -> bool {
+        data::starts_several_processes(&self.command_line())
     }
 
     fn command_line(&self) -> String {

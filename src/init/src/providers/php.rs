@@ -127,6 +127,8 @@ pub(super) fn habits(app: &mut App<'_>) -> bool {
         return false;
     }
     app.dependencies = project.json("composer.json")["require"].to_string();
+    // PHP's web servers give concurrent requests to separate processes.
+    app.has_several_processes = true;
     if project.has("artisan") {
         describe_laravel(app);
         return true;

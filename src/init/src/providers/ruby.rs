@@ -99,6 +99,7 @@ pub(super) fn habits(app: &mut App<'_>) -> bool {
 fn describe_rails(app: &mut App<'_>) {
     let project = app.project.clone();
     app.draft.kind = "Rails".to_owned();
+    app.has_several_processes = true;
     app.web.command = words("bundle exec rails server --binding ${address} --port ${port.http}");
     app.web.set("RAILS_ENV", "production");
     app.web.set("RAILS_LOG_TO_STDOUT", "1");

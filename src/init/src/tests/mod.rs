@@ -5,6 +5,7 @@ mod habits;
 mod languages;
 mod launch;
 mod safety;
+mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -488,6 +488,10 @@ impl Converter<'_> {
         if let Some(main) = draft.services.iter_mut().find(|it| it.name == service) {
             data::check_local_state(&mut app.draft, main, &app.code);
         }
+        let own = draft.services.iter_mut().filter(|it| it.image.is_none()).collect();
+        let is_known_to_share = app.has_several_processes || image.starts_several_processes();
+        data::share_among_releases(own, is_known_to_share, &app.dependencies);
+
         for note in &app.draft.code_checks {
             draft.check(note);
         }

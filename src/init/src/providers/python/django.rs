@@ -59,6 +59,7 @@ pub(super) fn describe(app: &mut App<'_>, needed: &mut Vec<&'static str>) -> boo
     let Some(wsgi) = project.find(r"^[\w/-]*wsgi\.py$").into_iter().next() else { return false };
     let manage = format!("python {}", join(&settings.root, "manage.py"));
     app.draft.kind = "Django".to_owned();
+    app.has_several_processes = true;
     app.web.command = gunicorn(&module_of(&settings.root, wsgi), 2);
     import_from(app, &settings.root);
     if matches(r"DATABASES|dj_database_url", &settings.text) {

@@ -1,7 +1,6 @@
-//! Takes snapshots before a deploy that may harm data: before its migration, and before it replaces
-//! an instance in place, as every change of an accessory does. A rollback waits for none.
+//! Takes snapshots before a deploy that may harm data: before its migration, and before a new
+//! release of the data's own service, which may convert it as it starts. A rollback waits for none.
 
-use swell_pipeline_file::Start;
 use swell_records::{
     cluster::Cluster,
     data::{Cause, FailureKind, Guard, GuardState, Job, Mark, Volume, Work},
@@ -89,9 +88,9 @@ fn endangered<T: ReadTables>(
     let mut volumes = Vec::new();
     for volume in all.into_iter().filter(|volume| volume.is_in_use && !volume.is_exempt) {
         let deployment = Deployment::load(tables, &volume.deployment)?;
-        let Some(settings) = settings_of(tables, &deployment, &volume)? else { continue };
+        let has_service = settings_of(tables, &deployment, &volume)?.is_some();
         // The data of a detached deployment may be elsewhere, or not be back yet.
-        if !deployment.is_detached() && (has_migration || settings.start == Start::InPlace) {
+        if has_service && !deployment.is_detached() {
             volumes.push(volume);
         }
     }
