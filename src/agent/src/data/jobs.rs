@@ -2,14 +2,14 @@
 
 use super::{
     error::DataError,
-    install,
+    inspection, install,
     places::{Places, Purpose, remove},
     postgres,
     progress::{Ending, Progress, State},
     site::Site,
     snapshot, stage,
 };
-use swell_records::data::{JobReport, Work};
+use swell_records::data::{Cause, JobReport, Work};
 use swell_sandbox::shim::reap;
 use swell_system::error_chain::chain;
 
@@ -20,9 +20,14 @@ use swell_system::error_chain::chain;
 pub(super) fn carry_out(site: &Site, work: &Work) -> Result<JobReport, DataError> {
     let done = |()| JobReport::Done;
     let ended = match work {
+        Work::Snapshot { is_stopped: false, cause: Cause::Deploy(_) } => {
+            inspection::before_deploy(site);
+            snapshot::take(site)
+        }
         Work::Snapshot { is_stopped: false, .. } => snapshot::take(site),
         Work::Snapshot { is_stopped: true, cause } => snapshot::take_stopped(site, *cause),
-        Work::Mark => postgres::mark(site).map(|position| JobReport::Marked { position }),
+        Work::Mark => mark(site),
+        Work::Inspect => inspection::fingerprint(site).map(JobReport::Inspected),
         Work::Prefetch { root, bytes } => stage::prefetch(site, *root, *bytes).map(done),
         Work::Stage(source) => stage::stage(site, source).map(done),
         Work::Install { are_saved } => {
@@ -36,6 +41,15 @@ pub(super) fn carry_out(site: &Site, work: &Work) -> Result<JobReport, DataError
         }
     };
     Ok(ended.unwrap_or_else(JobReport::from))
+}
+
+/// Makes a restore point. That is a write, so the fingerprint for a deploy comes after it.
+fn mark(site: &Site) -> Result<JobReport, DataError> {
+    let position = postgres::mark(site)?;
+    if site.orders.transfer.is_none() {
+        inspection::before_deploy(site);
+    }
+    Ok(JobReport::Marked { position })
 }
 
 /// Removes the processes and files that only a running job needs.

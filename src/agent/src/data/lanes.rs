@@ -34,7 +34,7 @@ impl Lane {
     /// None for work that copies no data.
     fn of(work: &Work) -> Option<Self> {
         match work {
-            Work::Mark | Work::Install { .. } => None,
+            Work::Mark | Work::Inspect | Work::Install { .. } => None,
             Work::Snapshot { is_stopped: true, .. } | Work::Stage(_) => Some(Self::Transfer),
             Work::Prefetch { .. } => Some(Self::Prefetch),
             Work::Snapshot { cause: Cause::Deploy(_), .. } => Some(Self::Urgent),

@@ -6,9 +6,13 @@
 //! - `lanes`: which jobs run at once
 //! - `jobs`: carries out a job, and cleans up after it
 //! - `snapshot`: takes a snapshot
+//! - `inspection`: takes the fingerprints that show what a migration did
 //! - `stage`: downloads a snapshot, and builds its directories
 //! - `install`: puts those in the place of the present ones
 //! - `postgres`: base backups, the WAL, and recovery
+//! - `sqlite`: reads the tables of a SQLite file
+//! - `migration_tools`: the tables in which those list their applied steps
+//! - `beneath`: opens a service's files without following links
 //! - `dump`: snapshots that a command of the service writes and reads
 //! - `stand_in`: runs a release on staged directories
 //! - `beside`: runs a program in the confinement of an instance
@@ -36,15 +40,18 @@
 //!   (at least twice), `agent::data_installed`
 //! - every job, before its report: `agent::data_job_ended`
 
+mod beneath;
 mod beside;
 mod client;
 mod contents;
 mod directories;
 mod dump;
 mod error;
+mod inspection;
 mod install;
 mod jobs;
 mod lanes;
+mod migration_tools;
 mod mirror;
 mod pause;
 mod places;
@@ -52,6 +59,7 @@ mod postgres;
 mod progress;
 mod site;
 mod snapshot;
+mod sqlite;
 mod stage;
 mod stand_in;
 mod swap;

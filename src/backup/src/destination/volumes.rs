@@ -123,6 +123,7 @@ fn wanted_catalog(volume: Option<&Volume>, copied: &Copied) -> Option<Volume> {
         failure: None,
         wal_failure: None,
         guards: Default::default(),
+        comparison: None,
         transfer: None,
         revision: 0,
         ..volume.clone()

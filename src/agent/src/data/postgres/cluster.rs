@@ -8,13 +8,13 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use nix::{
-    dir::{Dir, Type},
-    fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2, readlinkat},
-};
+use nix::fcntl::readlinkat;
 
 use super::as_owner::AS_OWNER;
-use crate::data::directories::{Directories, Directory};
+use crate::data::{
+    beneath::{entries_of, open_file, open_folder, open_top},
+    directories::{Directories, Directory},
+};
 
 /// How far below a data directory a cluster is found. The image of version 18 uses two levels.
 const DEPTH_MAX: usize = 3;
@@ -52,12 +52,7 @@ impl Cluster {
     }
 
     fn search(directory: &Directory) -> Vec<Self> {
-        let how = OpenHow::new()
-            .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
-            .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
-        let Ok(top) = openat2(AT_FDCWD, &directory.real, how).map(File::from) else {
-            return Vec::new();
-        };
+        let Ok(top) = open_top(&directory.real) else { return Vec::new() };
 
         let mut found = Vec::new();
         let mut ahead = VecDeque::from([PathBuf::new()]);
@@ -179,45 +174,10 @@ fn version_in(folder: &File) -> Option<u32> {
     str::from_utf8(&bytes).ok()?.trim().split('.').next()?.parse().ok()
 }
 
-fn open_below(folder: &File, path: &Path, flags: OFlag) -> io::Result<File> {
-    let how = OpenHow::new()
-        .flags(flags | OFlag::O_RDONLY | OFlag::O_CLOEXEC)
-        .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_BENEATH);
-    Ok(openat2(folder, path, how)?.into())
-}
-
-fn open_folder(folder: &File, path: &Path) -> io::Result<File> {
-    open_below(folder, path, OFlag::O_DIRECTORY)
-}
-
-fn open_file(folder: &File, path: &str) -> io::Result<File> {
-    // Without `O_NONBLOCK`, opening a named pipe would wait for a writer.
-    let file = open_below(folder, Path::new(path), OFlag::O_NONBLOCK | OFlag::O_NOCTTY)?;
-    if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is not a regular file"));
-    }
-    Ok(file)
-}
-
 fn read_start(file: File) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     Ok(bytes)
-}
-
-/// Up to `most` names in `folder`, each with whether it may be a directory.
-fn entries_of(folder: File, most: usize) -> io::Result<Vec<(String, bool)>> {
-    let mut entries = Vec::new();
-    for entry in Dir::from_fd(folder.into())?.iter().take(most) {
-        let entry = entry?;
-        if let Ok(name) = entry.file_name().to_str()
-            && !matches!(name, "." | "..")
-        {
-            let may_be_folder = matches!(entry.file_type(), Some(Type::Directory) | None);
-            entries.push((name.to_owned(), may_be_folder));
-        }
-    }
-    Ok(entries)
 }
 
 /// Resolves each `..` in `path` by its text alone.

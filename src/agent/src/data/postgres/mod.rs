@@ -10,6 +10,7 @@
 //! - `base_backup`: packs the files of a running server
 //! - `recovery`: replays the WAL on staged files, and sets the password
 //! - `wal`: sends the new WAL, and makes restore points
+//! - `migrations`: prepares a server for a migration, and takes its fingerprint
 //! - `server`: connects to a running server
 //! - `cluster`: the files of a data directory
 //! - `as_owner`: runs a program as the owner of the data
@@ -19,6 +20,7 @@ mod as_owner;
 mod base_backup;
 mod cluster;
 mod lsn;
+mod migrations;
 mod recovery;
 mod server;
 #[cfg(test)]
@@ -41,7 +43,7 @@ use self::{
 use super::{
     beside::Beside, directories::Directories, error::DataError, site::Site, stand_in::StandIn,
 };
-use swell_records::data::{FailureKind, Method, Source, Work};
+use swell_records::data::{FailureKind, Fingerprint, Method, Source, Work};
 use swell_sandbox::shim::{Isolation, SECRETS_FOLDER, ShimSecrets, ShimSpec};
 use swell_system::error_chain::chain;
 use swell_wire::data::{VolumeOrders, VolumeSpec, WalReport};
@@ -190,6 +192,27 @@ pub(super) fn mark(site: &Site) -> Result<u64, DataError> {
             }
             Err(_) => failures += 1,
         }
+    }
+}
+
+/// Lets a person release the locks of a migration by stopping it, if the volume holds PostgreSQL.
+pub(super) fn end_abandoned_queries(site: &Site) -> Result<(), DataError> {
+    let server = connect_if_present(site, &site.directories()?)?;
+    server.as_ref().map_or(Ok(()), migrations::end_abandoned_queries)
+}
+
+/// The fingerprint of the PostgreSQL in `directories`. None if they hold none.
+pub(super) fn fingerprint(
+    site: &Site,
+    directories: &Directories,
+) -> Result<Option<Fingerprint>, DataError> {
+    connect_if_present(site, directories)?.as_ref().map(migrations::fingerprint).transpose()
+}
+
+fn connect_if_present(site: &Site, directories: &Directories) -> Result<Option<Server>, DataError> {
+    match connect(site, directories) {
+        Err(NotUsable::Absent) => Ok(None),
+        server => Ok(Some(server?)),
     }
 }
 

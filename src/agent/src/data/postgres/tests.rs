@@ -19,12 +19,13 @@ use tempfile::TempDir;
 use super::{
     base_backup::{self, BaseBackup},
     cluster::Cluster,
+    migrations,
     recovery::{self, Password, Recovery},
     server::{self, NotUsable, Server},
     wal::{self, Sender},
 };
 use crate::data::{beside::Beside, directories::Directories, error::DataError};
-use swell_records::data::{FailureKind, Method, Source, Until};
+use swell_records::data::{FailureKind, Fingerprint, Method, Source, Until};
 use swell_snapshots::{
     DataKey, Objects,
     stream::Reader,
@@ -428,4 +429,46 @@ fn links_and_pipes_in_a_cluster_lead_nowhere() {
     let refused = server::check_links(&cluster, |path| path.starts_with(pg)).unwrap_err().why;
     assert!(refused.contains("outside the service's `data`"), "{refused}");
     fs::remove_file(data.join("postmaster.pid")).unwrap();
+}
+
+#[test]
+fn rows_of_users_steps_and_schemas_each_change_their_own_part_of_the_fingerprint() {
+    let volume = Volume::running();
+    let server = volume.connect().unwrap();
+    volume.sql(r#"CREATE DATABASE "my ""shop""""#);
+    let after = |sql: &str| {
+        let mut psql = volume.program("psql");
+        text_of(psql.args(["-Xqc", sql, r#"my "shop""#]).output().unwrap());
+        migrations::fingerprint(&server).unwrap()
+    };
+    assert_eq!(after("SELECT 1").schema, None);
+    assert_eq!(after("CREATE TABLE orders (id serial PRIMARY KEY)").applied, None);
+
+    let first = after(r#"CREATE TABLE "SequelizeMeta" AS SELECT 'a' AS name"#);
+    assert_eq!(after("CREATE TABLE IF NOT EXISTS orders ()"), first);
+    let written = after("INSERT INTO orders DEFAULT VALUES; CREATE TEMP TABLE notes (id int)");
+    assert_ne!(written.contents, first.contents);
+    assert_eq!(Fingerprint { contents: first.contents, ..written }, first);
+
+    let stepped = after(r#"UPDATE "SequelizeMeta" SET name = 'b'"#);
+    assert_ne!(stepped.applied, first.applied);
+    assert_eq!(stepped.schema, first.schema);
+    let renamed = after("ALTER TABLE orders RENAME id TO number");
+    assert_ne!(renamed.schema, first.schema);
+    assert_ne!(after("ALTER TABLE orders ADD CHECK (number > 0)").schema, renamed.schema);
+}
+
+#[test]
+fn killed_client_releases_its_lock_in_the_middle_of_a_statement() {
+    let volume = Volume::running();
+    volume.sql("CREATE TABLE orders (id int)");
+    migrations::end_abandoned_queries(&volume.connect().unwrap()).unwrap();
+
+    let migration = ["-Xqc", "ALTER TABLE orders ADD note text; SELECT pg_sleep(600)"];
+    let mut client = volume.program("psql").args(migration).spawn().unwrap();
+    let is_sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    assert!((0..600).any(|_| volume.sql(is_sleeping) == "1"));
+    client.kill().unwrap();
+    client.wait().unwrap();
+    assert_eq!(volume.sql("SET lock_timeout = '30s'; SELECT count(*) FROM orders"), "0");
 }

@@ -8,7 +8,10 @@ use swell_values::{
     units::{Millis, Timestamp},
 };
 
-use super::snapshot::{Cause, Method, Until};
+use super::{
+    fingerprint::Fingerprint,
+    snapshot::{Cause, Method, Until},
+};
 
 /// One piece of work for one target. A volume has at most one at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +31,8 @@ pub enum Work {
     Snapshot { cause: Cause, is_stopped: bool },
     /// Makes a restore point in PostgreSQL, and saves the WAL up to it: [`JobReport::Marked`].
     Mark,
+    /// Takes a fingerprint after a migration: [`JobReport::Inspected`].
+    Inspect,
     /// Downloads a snapshot's chunks, so that staging a later one is quick: [`JobReport::Done`].
     Prefetch { root: Digest, bytes: u64 },
     /// Builds the complete directories beside the present ones, which it does not touch:
@@ -62,6 +67,8 @@ pub struct Source {
 pub enum JobReport {
     /// The local copy is complete, so a deploy may go on. The job continues with the upload.
     Copied,
+    /// A snapshot or a restore point for a deploy reports this first, and then continues.
+    Inspected(Fingerprint),
     Stored {
         root: Digest,
         bytes: u64,

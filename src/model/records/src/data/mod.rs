@@ -2,6 +2,7 @@
 
 mod action;
 mod destination;
+mod fingerprint;
 mod job;
 mod names;
 mod rejection;
@@ -14,6 +15,7 @@ pub use self::{
     destination::{
         BucketAccess, CopyProgress, Destination, DestinationAction, DestinationSettings,
     },
+    fingerprint::{Comparison, Fingerprint},
     job::{Failure, FailureKind, Job, JobReport, Source, Work},
     names::{Home, TransferHold, VolumeId, VolumeKey, VolumeName},
     rejection::DataRejection,

@@ -11,6 +11,7 @@ use swell_values::{
 };
 
 use super::{
+    fingerprint::Comparison,
     job::{Failure, Job, Work},
     names::{Home, VolumeId, VolumeKey, VolumeName},
     snapshot::{Cause, Method, Snapshot},
@@ -58,6 +59,9 @@ pub struct Volume {
     /// The snapshots that the latest deploys have asked for, oldest first. An accessory's deploy
     /// and its application's may both wait.
     pub guards: Vec<Guard>,
+    /// What shows the effect of the latest migration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<Box<Comparison>>,
     /// The running restore or move, or else the most recent one.
     pub transfer: Option<Transfer>,
     /// Targets that a move has left after a final snapshot. Their files hold nothing else.
@@ -117,6 +121,7 @@ impl Volume {
             failure: None,
             wal_failure: None,
             guards: Vec::new(),
+            comparison: None,
             transfer: None,
             left_behind: RoaringBitmap::new(),
             revision: 0,
@@ -190,10 +195,10 @@ impl Volume {
         entries.iter().any(|entry| self.directories.contains(entry))
     }
 
-    /// Whether another job may begin. A scheduled snapshot gives way to any other.
+    /// Whether another job may begin. A scheduled snapshot and an inspection give way to any other.
     pub fn is_free(&self) -> bool {
         let work = self.job.as_ref().map(|job| &job.work);
-        matches!(work, None | Some(Work::Snapshot { cause: Cause::Schedule, .. }))
+        matches!(work, None | Some(Work::Inspect | Work::Snapshot { cause: Cause::Schedule, .. }))
     }
 
     /// Stops saving the WAL.
@@ -209,6 +214,7 @@ impl Volume {
         self.since = now;
         self.since_number = self.last_number;
         self.job = None;
+        self.comparison = None;
         self.failure = None;
     }
 

@@ -101,6 +101,11 @@ impl TaskRun {
         matches!(self.trigger, Trigger::Rollout { gate: Gate::Before, .. })
     }
 
+    /// Whether it is a migration whose command runs, as far as the servers know.
+    pub fn is_migrating(&self) -> bool {
+        self.is_migration() && self.state == TaskState::Running
+    }
+
     /// The number of its target.
     pub fn target_index(&self) -> Option<u32> {
         self.target.as_ref().map(|(index, _)| *index)

@@ -18,6 +18,7 @@ use swell_records::{
     placement::PlacementAction,
     rejection::{Rejection, RuleError},
     tables::{ReadTables, Record, Scan, Tables, TablesError, key, overlay::Overlay},
+    task::TaskAction,
 };
 use swell_values::{
     check::{Check, is_enforced},
@@ -169,6 +170,11 @@ fn dispatch<T: Tables>(
         Action::Rollout(action) => crate::rollout::apply::apply(context, action),
         Action::Restore(action) => crate::control_plane::restore::apply::apply(context, action),
         Action::Team(action) => crate::authorization::team::apply::apply(context, action),
+        Action::Task(action @ TaskAction::End { id, .. }) => {
+            let subject = crate::workload::task::apply::apply(context, action)?;
+            crate::workload::data::advance::after_task(context, *id)?;
+            Ok(subject)
+        }
         Action::Task(action) => crate::workload::task::apply::apply(context, action),
         Action::Protection(action) => {
             crate::authorization::protection::apply::apply(context, action)

@@ -4,8 +4,9 @@
 
 use swell_records::{
     data::{
-        CopyProgress, DataAction, Destination, DestinationAction, DestinationSettings, FailureKind,
-        Job, JobReport, Method, Moment, RestoreRequest, Stage, Volume, Work,
+        Cause, CopyProgress, DataAction, Destination, DestinationAction, DestinationSettings,
+        FailureKind, Fingerprint, Job, JobReport, Method, Moment, RestoreRequest, Stage, Volume,
+        Work,
     },
     rollout::Deployment,
 };
@@ -93,7 +94,13 @@ impl History {
         }
 
         let directory = agent.disk.entry(id.clone()).or_default();
+        let is_inspected = volume.comparison.as_ref().is_some_and(|it| it.job == job.number);
+        let digest = Some(root_of(directory.rows));
+        let inspected =
+            JobReport::Inspected(Fingerprint { schema: digest, applied: None, contents: digest });
         Ok(match &job.work {
+            Work::Inspect => inspected,
+            Work::Snapshot { cause: Cause::Deploy(_), .. } if !is_inspected => inspected,
             Work::Snapshot { is_stopped: true, .. } if !directory.has_rows => JobReport::NoData,
             Work::Snapshot { .. } if !directory.has_rows => failed(FailureKind::Other),
             Work::Snapshot { .. } if self.faults && self.random.chance(30) => JobReport::Copied,

@@ -9,12 +9,12 @@ use swell_records::{
     tables::{ReadTables, Record, Tables, TablesError},
 };
 use swell_values::{
-    ids::DeploymentId,
+    ids::{DeploymentId, TaskId},
     units::{Millis, Timestamp},
 };
 
 use super::{
-    guard,
+    comparison, guard,
     jobs::{self, failure, is_gone},
     reports, retention, schedule, transfer,
     volumes::{self, Correction},
@@ -31,6 +31,7 @@ const STEPS_MAX: usize = 8;
 enum Step {
     Transfer(transfer::Step),
     FailJob(String),
+    Inspect,
     Guard,
     Snapshot,
     /// Only its record changes.
@@ -83,6 +84,14 @@ pub(crate) fn deployment<T: Tables>(
     Volume::of(context.tables, id)?.into_iter().try_for_each(|one| volume(context, one))
 }
 
+/// Has the volumes inspected at once if the run `id`, whose attempt has ended, is a migration.
+pub(crate) fn after_task<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: TaskId,
+) -> Result<(), RuleError> {
+    comparison::request(context.tables, id)?.into_iter().try_for_each(|one| volume(context, one))
+}
+
 /// Takes the steps that are due for one volume, and writes it if that or the caller has changed it.
 pub(super) fn volume<T: Tables>(
     context: &mut Context<'_, T>,
@@ -130,6 +139,9 @@ fn step_of<T: ReadTables>(
             return Ok(Some(Step::FailJob(format!("the target did not finish within {JOB_MAX}"))));
         }
     }
+    if comparison::is_due(volume) && jobs::is_ready(tables, volume.home.index)? {
+        return Ok(Some(Step::Inspect));
+    }
     if guard::is_due(volume, real) {
         return Ok(Some(Step::Guard));
     }
@@ -176,6 +188,7 @@ fn take<T: Tables>(
             transfer::fail(context, volume, failure(context.at, kind, &why))?;
         }
         Step::FailJob(why) => reports::fail_job(context, volume, FailureKind::Unreachable, &why)?,
+        Step::Inspect => jobs::begin(context, volume, volume.home.index, Work::Inspect)?,
         Step::Guard => guard::take_step(context, volume)?,
         Step::Snapshot => {
             let work = Work::Snapshot { cause: Cause::Schedule, is_stopped: false };

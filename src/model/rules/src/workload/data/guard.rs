@@ -133,6 +133,7 @@ pub(super) fn is_due(volume: &Volume, now: Timestamp) -> bool {
     match &volume.job {
         _ if volume.open_transfer().is_some() => false,
         None => true,
+        Some(job) if job.work == Work::Inspect => false,
         Some(job) if is_for_deploy(job) && guard.after < job.number => false,
         Some(job) => volume.is_free() || job.work != Work::Mark && has_intact_wal(volume, now),
     }

@@ -5,6 +5,7 @@
 //! - `reports`: what agents say about their jobs and about the WAL
 //! - `advance`: the steps that follow from the state, and the order in which they are taken
 //! - `guard`: the snapshots that a deploy waits for
+//! - `comparison`: what a migration did to the data
 //! - `transfer`: the stages of a restore or a move
 //! - `plan`: which snapshot a restore uses, and what it gives up
 //! - `halt`: keeps deployments stopped while their data is replaced
@@ -14,6 +15,7 @@
 
 pub(crate) mod advance;
 pub(crate) mod apply;
+mod comparison;
 pub(crate) mod guard;
 mod halt;
 mod jobs;

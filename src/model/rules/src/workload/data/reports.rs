@@ -17,7 +17,7 @@ use swell_values::{
 };
 
 use super::{
-    guard,
+    comparison, guard,
     jobs::{event, failure, note_failure},
     transfer,
 };
@@ -55,6 +55,9 @@ pub(super) fn on_job<T: Tables>(
             settle_own_guard(volume, &job, context.at);
             return Ok(());
         }
+        JobReport::Inspected(found) => {
+            return Ok(comparison::record(context, volume, &job, *found)?);
+        }
         JobReport::Failed { kind, why } => return fail_job(context, volume, *kind, why),
         JobReport::Stored { .. } => add_snapshot(context, volume, &job, report),
         JobReport::Marked { position } => guard::mark(volume, Some(*position), context.at),
@@ -69,7 +72,9 @@ fn answers(work: &Work, report: &JobReport) -> bool {
         (_, JobReport::Failed { .. }) => true,
         (Work::Snapshot { is_stopped, .. }, JobReport::NoData) => *is_stopped,
         (Work::Snapshot { .. }, JobReport::Copied | JobReport::Stored { .. }) => true,
-        (Work::Mark, JobReport::Marked { .. }) => true,
+        (Work::Snapshot { cause: Cause::Deploy(_), .. }, JobReport::Inspected(_)) => true,
+        (Work::Mark, JobReport::Marked { .. } | JobReport::Inspected(_)) => true,
+        (Work::Inspect, JobReport::Inspected(_)) => true,
         (Work::Prefetch { .. } | Work::Stage(_) | Work::Install { .. }, JobReport::Done) => true,
         _ => false,
     }
@@ -91,6 +96,11 @@ pub(super) fn fail_job<T: Tables>(
     let Some(job) = volume.job.take() else { return Ok(()) };
     let is_in_transfer = volume.open_transfer().is_some();
     match job.work {
+        // The migration's effect stays unknown, and the snapshots are none the worse.
+        Work::Inspect => {
+            volume.comparison = None;
+            Ok(())
+        }
         // The early copy only shortens a move's downtime. A service that cannot be copied while it
         // runs can still move.
         Work::Snapshot { is_stopped: false, .. }

@@ -4,8 +4,8 @@ use swell_pipeline_file::PipelineFile;
 use swell_records::{
     condition::ConditionKind,
     data::{
-        Cause, DataAction, FailureKind, JobReport, Method, Moment, RestoreRequest, Stage, Until,
-        Volume, Work,
+        Cause, DataAction, FailureKind, Fingerprint, JobReport, Method, Moment, RestoreRequest,
+        Stage, Until, Volume, Work,
     },
     fleet::{
         EnvironmentAction, FleetAction, connected,
@@ -13,7 +13,7 @@ use swell_records::{
     },
     rollout::{Deployment, OpenRollout, Purpose, RolloutAction},
     tables::key,
-    task::TaskExit,
+    task::{Effect, TaskExit},
 };
 use swell_values::{
     digest::Digest,
@@ -317,6 +317,51 @@ fn restore_point_stands_for_the_snapshot_and_a_restore_undoes_the_migration() {
     site.world.ok(DataAction::Restore(site.restoring(Moment::Undo, None)));
     site.run_to(Stage::Done);
     assert!(!lacks_migration(&site));
+}
+
+/// A fingerprint whose digests are made of `parts`. A zero stands for none.
+fn fingerprint(parts: [u8; 3]) -> Fingerprint {
+    let [schema, applied, contents] = parts.map(|it| (it > 0).then(|| Digest::of(&[it])));
+    Fingerprint { schema, applied, contents }
+}
+
+/// The effect of a migration with the variables `env`, between two fingerprints of the accessory.
+fn effect(env: &str, before: [u8; 3], exit: TaskExit, after: [u8; 3]) -> Effect {
+    let mut site = Site::with_snapshot(Method::BaseBackup);
+    site.confirm_wal();
+    let file = format!("{FILE}{MIGRATION}[task.migrate.env]\n{env}");
+    let release = site.world.release(2, &PipelineFile::parse(&file).unwrap());
+    let rollout = site.world.start(&release, Purpose::Deploy).unwrap();
+    site.world.drive(rollout);
+    site.report(JobReport::Inspected(fingerprint(before)));
+    site.report(JobReport::Marked { position: 7 });
+    site.world.drive(rollout);
+    site.world.finish_run(exit);
+    assert_eq!(site.work(), Some(Work::Inspect));
+    site.report(JobReport::Inspected(fingerprint(after)));
+    assert_eq!(site.work(), None);
+    site.world.runs()[0].effect
+}
+
+#[test]
+fn migration_changed_nothing_only_if_its_list_of_steps_or_all_rows_are_as_before() {
+    let effect = |before, after| effect("", before, TaskExit::Status(0), after);
+    assert_eq!(effect([1, 1, 1], [1, 1, 2]), Effect::Unchanged);
+    assert_eq!(effect([1, 0, 1], [1, 0, 1]), Effect::Unchanged);
+    assert_eq!(effect([1, 1, 1], [2, 1, 1]), Effect::Changed);
+    assert_eq!(effect([1, 1, 1], [1, 2, 1]), Effect::Changed);
+    assert_eq!(effect([1, 0, 1], [1, 0, 2]), Effect::Unknown);
+    assert_eq!(effect([1, 0, 0], [1, 0, 0]), Effect::Unknown);
+    assert_eq!(effect([0, 0, 1], [0, 0, 1]), Effect::Unknown);
+}
+
+#[test]
+fn effect_is_unknown_after_a_failure_and_beside_an_outside_database() {
+    let effect = |env, status| effect(env, [1, 1, 1], TaskExit::Status(status), [1, 1, 1]);
+    assert_eq!(effect("", 1), Effect::Unknown);
+    assert_eq!(effect("DB_HOST = 'db.example.com'", 0), Effect::Unknown);
+    assert_eq!(effect("STORE = 'postgres://db:secret@elsewhere/db'", 0), Effect::Unknown);
+    assert_eq!(effect("DATABASE_URL = 'postgres://shop@db:5432/shop'", 0), Effect::Unchanged);
 }
 
 #[test]

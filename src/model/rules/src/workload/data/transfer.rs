@@ -20,7 +20,7 @@ use swell_records::{
     rollout::Deployment,
     secret::ReleaseSecrets,
     tables::{ReadTables, Tables, TablesError, key},
-    task::{TaskHistory, TaskState},
+    task::TaskHistory,
 };
 use swell_values::{
     check::{Check, is_enforced},
@@ -107,6 +107,7 @@ pub(super) fn start<T: Tables>(
     volume.last_number = transfer.number;
     volume.transfer = Some(transfer);
     volume.guards.clear();
+    volume.comparison = None;
     halt::announce(context, volume, false)?;
     match first {
         Some(work) => Ok(jobs::begin(context, volume, home, work)?),
@@ -241,8 +242,7 @@ fn may_switch<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, Tables
     for deployment in halt::affected(tables, volume)? {
         let history = TaskHistory::load(tables, &deployment.pipeline, &deployment.environment)?;
         let runs = history.open_runs(tables)?;
-        let is_migrating =
-            runs.iter().any(|it| it.is_migration() && it.state == TaskState::Running);
+        let is_migrating = runs.iter().any(|it| it.is_migrating());
         if is_migrating || !precedence::allows(&deployment, Activity::Transfer) {
             return Ok(false);
         }

@@ -441,7 +441,7 @@ pub(super) fn end_attempt<T: Tables>(
     mut run: TaskRun,
     exit: TaskExit,
 ) -> Result<TaskId, RuleError> {
-    let state = exit.state();
+    let state = state_after(&run, &exit);
     let is_gone = exit != TaskExit::TargetLost;
     let was_unknown = run.state == TaskState::Unknown;
     let may_repeat = run.settings.idempotent || !is_enforced(Check::TaskIdempotent);
@@ -465,6 +465,20 @@ pub(super) fn end_attempt<T: Tables>(
         return save(context, run);
     }
     close(context, run, state)
+}
+
+/// The state of `run` after its attempt has ended with `exit`.
+///
+/// A migration that was stopped may be half done, and a database may even complete a statement
+/// whose client is gone. The next deploy would repeat a canceled run, so its outcome counts as
+/// unknown, unless it is safe to repeat (invariant 13).
+fn state_after(run: &TaskRun, exit: &TaskExit) -> TaskState {
+    let was_interrupted = *exit == TaskExit::Stopped && run.state != TaskState::Queued;
+    if was_interrupted && run.is_migration() && !run.settings.idempotent {
+        TaskState::Unknown
+    } else {
+        exit.state()
+    }
 }
 
 fn requeue<T: Tables>(context: &mut Context<'_, T>, run: TaskRun) -> Result<TaskId, RuleError> {

@@ -126,6 +126,18 @@ fn abort_lets_a_migration_end_and_the_same_build_takes_it_over() {
 }
 
 #[test]
+fn stopped_migration_needs_a_person_unless_it_is_safe_to_repeat() {
+    for (task, end) in [("", "task-unknown"), ("idempotent = true", "rolled-back")] {
+        let (mut world, file) = world("before = 'job'", task);
+        let (id, _) = deploy(&mut world, 1, &file);
+        let run = world.start_run();
+        world.ok(TaskAction::Cancel { id: run, why: None });
+        world.end_run(run, TaskExit::Stopped);
+        assert_eq!(world.drive(id), end);
+    }
+}
+
+#[test]
 fn idempotent_task_starts_three_times_before_a_person_decides() {
     let (mut world, file) = world("before = 'job'", "idempotent = true");
     let (id, _) = deploy(&mut world, 1, &file);

@@ -1,0 +1,121 @@
+//! Prepares a running server for a migration, and takes the fingerprint of its databases.
+//!
+//! The statements run as a superuser, so they read only system columns of the application's tables,
+//! and so call no function that the application could have defined. A row's `xmin` changes whenever
+//! the row is written.
+
+use std::time::Duration;
+
+use super::server::{Server, Session, number};
+use crate::data::{error::DataError, migration_tools::LISTS_OF_STEPS};
+use swell_records::data::Fingerprint;
+use swell_values::digest::Digest;
+
+/// The timeout of a session.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// The most databases of one server that are compared.
+const DATABASES_MAX: usize = 16;
+/// Objects with a lower id are part of PostgreSQL itself.
+const FIRST_USER_ID: u32 = 16384;
+/// The catalogs of the parts of a schema other than tables, indexes and their columns.
+const CATALOGS: [&str; 8] = [
+    "pg_attrdef",
+    "pg_constraint",
+    "pg_enum",
+    "pg_extension",
+    "pg_policy",
+    "pg_proc",
+    "pg_rewrite",
+    "pg_trigger",
+];
+
+/// Makes the server notice within a second that a client is gone. Otherwise the statement of a
+/// stopped migration would run to its end, and keep its locks until then. Does nothing if someone
+/// has chosen a value, and before version 14, which lacks the setting.
+pub(super) fn end_abandoned_queries(server: &Server) -> Result<(), DataError> {
+    const SETTING: &str = "client_connection_check_interval";
+    let [unset] = server.ask(&format!(
+        "SELECT count(*) FROM pg_settings WHERE name = '{SETTING}' AND source = 'default'"
+    ))?;
+    if unset == "1" {
+        let [_] =
+            server.ask(&format!("ALTER SYSTEM SET {SETTING} = '1s'; SELECT pg_reload_conf()"))?;
+    }
+    Ok(())
+}
+
+/// The fingerprint of all databases of `server`.
+pub(super) fn fingerprint(server: &Server) -> Result<Fingerprint, DataError> {
+    let mut session = server.session(TIMEOUT)?;
+    let [ids] = session.ask(
+        "SELECT string_agg(oid::text, ' ' ORDER BY oid) FROM pg_database
+        WHERE datallowconn AND NOT datistemplate",
+    )?;
+    if ids.split_whitespace().count() > DATABASES_MAX {
+        return Err(DataError::other("PostgreSQL has too many databases to compare them"));
+    }
+
+    let mut schemas = String::new();
+    let mut applied = String::new();
+    for id in ids.split_whitespace() {
+        enter(&mut session, number(id)?)?;
+        let [schema] = session.ask(&schema_query())?;
+        let [steps] = session.ask(&steps_query())?;
+        schemas += &schema;
+        applied += &steps;
+    }
+    // Only a transaction that writes gets an id.
+    let [next_id] = session.ask_last("SELECT pg_snapshot_xmax(pg_current_snapshot())")?;
+
+    let digest = |text: String| (!text.is_empty()).then(|| Digest::of(text.as_bytes()));
+    Ok(Fingerprint { schema: digest(schemas), applied: digest(applied), contents: digest(next_id) })
+}
+
+/// Moves `session` to the database `id`. Its name stays in a variable of `psql`, which quotes it.
+fn enter(session: &mut Session, id: u32) -> Result<(), DataError> {
+    let [_] = session.ask(&format!(
+        "SELECT datname AS name FROM pg_database WHERE oid = {id} \\gset
+        \\connect :\"name\"
+        SET search_path = pg_catalog; SET lock_timeout = '3s'; SELECT 1"
+    ))?;
+    Ok(())
+}
+
+/// Prints a digest of the schema, or an empty line if the database has none.
+fn schema_query() -> String {
+    let rows_of = |catalog| {
+        format!(
+            " UNION ALL SELECT concat_ws(' ', oid, xmin) FROM {catalog} WHERE oid >= {FIRST_USER_ID}"
+        )
+    };
+    // `TRUNCATE` writes to a table's own row, so the values of that row count, and not its `xmin`.
+    format!(
+        "SELECT encode(sha256(textsend(string_agg(line, ',' ORDER BY line))), 'hex') FROM (
+            SELECT concat_ws(' ', class.oid, relname, relnamespace, relowner, relacl,
+                relrowsecurity, attnum, attribute.xmin) AS line
+            FROM pg_class AS class JOIN pg_attribute AS attribute ON attrelid = class.oid
+            WHERE class.oid >= {FIRST_USER_ID} AND relpersistence <> 't' AND attnum > 0
+            {}
+        ) AS lines",
+        CATALOGS.map(rows_of).concat()
+    )
+}
+
+/// Prints a digest of the lists of applied steps, or an empty line if the database has none. The
+/// query writes another one, which `\gexec` runs.
+fn steps_query() -> String {
+    format!(
+        "SELECT format(
+            $$SELECT encode(sha256(textsend(nullif(array_to_string(ARRAY[%s]::text[], ','), ''))),
+                'hex')$$,
+            string_agg(format(
+                $$(SELECT concat_ws(' ', count(*), sum(xmin::text::bigint)) FROM ONLY %s)$$,
+                oid::regclass
+            ), ',' ORDER BY oid)
+        )
+        FROM pg_class
+        WHERE relkind = 'r' AND relpersistence <> 't' AND lower(relname) IN ('{}') \\gexec
+        ",
+        LISTS_OF_STEPS.join("', '")
+    )
+}
