@@ -296,6 +296,15 @@ impl Report {
         2 * failed.count() >= self.control_mix.iter().count()
     }
 
+    /// Whether the new release's share of unusual answers is a quarter above the old one's. Unlike
+    /// the judge's signal, this needs no number of requests.
+    pub fn has_more_unusual_answers(&self) -> bool {
+        let share = |unusual: u64, requests: u64| unusual as f64 / requests.max(1) as f64;
+        let mut old = self.paired.clone();
+        old.add(&self.rest);
+        share(self.new.unusual, self.new.requests) > share(old.unusual, old.requests) + 0.25
+    }
+
     /// Whether the round must end because no more marks or draws fit. Until it ends, the report
     /// keeps an unbiased sample of the marks.
     pub fn is_full(&self) -> bool {

@@ -17,8 +17,10 @@ use swell_records::{
 use swell_rules::{
     authorization::policy::{approvals_needed, check_request, time_for},
     rollout::{
+        migration::changed_images,
         plan::{Timing, least_duration, least_rollback_duration, wave_deadline},
         planning::PlannedRollout,
+        way_back::known_failures,
     },
     workload::{
         data_at_risk::lost_by_rollout,
@@ -26,7 +28,7 @@ use swell_rules::{
     },
 };
 use swell_values::{
-    ids::{EnvironmentName, ReleaseId},
+    ids::{DeploymentId, EnvironmentName, ReleaseId},
     units::Millis,
 };
 use swell_wire::{distribution::spread_time, routing::traffic::RecentTotals};
@@ -135,6 +137,30 @@ pub fn plan_view<T: ReadTables>(
     })
 }
 
+/// What is known against a rollback to `release`, besides the migrations since.
+fn objections<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+) -> Result<Vec<String>, TablesError> {
+    let id = &release.id;
+    let deployment = Deployment::load(tables, &DeploymentId::new(&id.pipeline, environment))?;
+    let mut objections = Vec::new();
+    if let Some(rates) = known_failures(&deployment, id) {
+        objections.push(format!(
+            "{id} failed {} of {} requests when it last had users, so this rollback may not help",
+            rates.errors, rates.requests
+        ));
+    }
+
+    let Some(stable) = &deployment.stable else { return Ok(objections) };
+    let Some(stable) = tables.get::<Release>(&release_key(stable))? else { return Ok(objections) };
+    objections.extend(changed_images(release, &stable).map(|service| {
+        format!("the image of service {service} in {} may have converted its data", stable.id)
+    }));
+    Ok(objections)
+}
+
 /// Warnings about services whose releases share data, or no longer do. Sharing was the default of
 /// version 0.1.0, so a file need not have asked for either.
 fn data_warnings<T: ReadTables>(
@@ -209,6 +235,9 @@ fn warnings<T: ReadTables>(
             "{newer} is marked irreversible, so {id} may not work with the data that it has written"
         )
     }));
+    if purpose == Purpose::Rollback {
+        warnings.extend(objections(tables, release, environment)?);
+    }
     warnings.extend(loss_warning(tables, release, environment, purpose)?);
     warnings.extend(data_warnings(tables, release, environment)?);
     warnings.extend(accessory_warnings(tables, release, environment)?);

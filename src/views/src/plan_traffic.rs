@@ -24,6 +24,9 @@ pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settin
         (Gate::Convergence, most) => format!(
             "convergence: healthy within {deadline}, all but {most} of those changed by then"
         ),
+        (Gate::Bake, _) if settings.ends_by_evidence => {
+            format!("bake: healthy until there is enough evidence, for at most {}", settings.bake)
+        }
         (Gate::Bake, _) => format!("bake: healthy for {}", settings.bake),
         (Gate::Before, _) => {
             return "before: the task succeeds, unless it has for this build".to_owned();

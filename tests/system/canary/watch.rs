@@ -67,6 +67,25 @@ fn release_in_place_that_fails_its_users_goes_back_by_itself() {
     users.stop();
 }
 
+fn bakes_ms(rollout: &Value) -> Vec<u64> {
+    let verdicts = rollout["verdicts"].as_array().unwrap();
+    verdicts.iter().filter_map(|verdict| verdict["details"]["duration_ms"].as_u64()).collect()
+}
+
+#[test]
+fn site_without_visitors_waits_for_no_bake_and_for_no_drain_of_a_warm_release() {
+    require_root();
+    let (dev, mut shop) = Shop::starting_with(GOOD);
+    // The third of these releases needs the port of the first, which would drain for an hour.
+    for _ in 0..3 {
+        shop.push_changed(&dev, GOOD, "", |file| file.replace(r#"drain = "1s""#, "drain = '1h'"));
+        let rollout = shop.ended(&dev);
+        assert_eq!(rollout["state"], "deployed", "{rollout:#}");
+        assert!(bakes_ms(&rollout).is_empty(), "{rollout:#}");
+    }
+    assert_eq!(deployment(&dev)["watch"]["state"], "watching");
+}
+
 #[test]
 fn fix_for_an_outage_reaches_all_users_without_the_default_bakes() {
     require_root();
@@ -75,7 +94,10 @@ fn fix_for_an_outage_reaches_all_users_without_the_default_bakes() {
     assert_eq!(shop.deploy(&dev, GOOD, "")["state"], "deployed");
     assert_all_get(&dev, &users, "shop 2");
     let why = dev.ok(&["why", "r2"]);
-    assert!(why.contains("the old release fails most") && !why.contains("swell rollback"), "{why}");
+    assert!(
+        why.contains("the old release fails far more") && !why.contains("swell rollback"),
+        "{why}"
+    );
     users.stop();
 }
 
@@ -89,21 +111,29 @@ mod full {
         traffic::Traffic,
     };
 
-    fn bakes_ms(rollout: &Value) -> Vec<u64> {
-        let verdicts = rollout["verdicts"].as_array().unwrap();
-        verdicts.iter().filter_map(|verdict| verdict["details"]["duration_ms"].as_u64()).collect()
+    #[test]
+    fn bake_of_a_quiet_site_ends_once_nothing_speaks_against_the_release() {
+        require_root();
+        let (dev, mut shop) = Shop::starting_with(GOOD);
+        shop.wait_until_served(&dev, dev.gateway);
+        (0..10).for_each(|_| drop(ask(dev.gateway, HOST, "/").unwrap()));
+        dev.wait_until("the plan has a bake", |dev| {
+            deployment(dev)["traffic"]["requests"].as_u64() >= Some(10)
+        });
+
+        let bakes = bakes_ms(&shop.deploy(&dev, GOOD, ""));
+        assert!(matches!(bakes[..], [30_000..60_000]), "{bakes:?}");
     }
 
     #[test]
-    fn first_deploy_has_no_bake_and_a_later_one_without_traffic_has_a_minute() {
+    fn release_that_keeps_crashing_after_a_deploy_without_a_bake_goes_back() {
         require_root();
         let (dev, mut shop) = Shop::starting_with(GOOD);
-        assert!(bakes_ms(&shop.ended(&dev)).is_empty());
-        shop.push(&dev, GOOD, "");
-        shop.rollout_when(&dev, "a bake", |rollout| {
-            rollout["gate"]["elapsed_ms"].as_u64() > Some(25_000)
-        });
-        assert_eq!(bakes_ms(&shop.ended(&dev)), [60_000]);
+        let dies =
+            |file: String| file.replace(r#"["/usr/bin/p"#, r#"["timeout", "4", "/usr/bin/p"#);
+        shop.push_changed(&dev, GOOD, "", dies);
+        wait_for_watch(&dev, "rolled-back");
+        dev.wait_until("it is rolled back", |dev| deployment(dev)["stable"] == "shop@1");
     }
 
     #[test]

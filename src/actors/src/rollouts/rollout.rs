@@ -27,7 +27,7 @@ use swell_records::{
 };
 use swell_rules::rollout::{
     Stage, StageClock,
-    checks::is_checked,
+    checks::{early_end, is_checked},
     decide::{
         Conditions, Cooldown, awaits_members, next, next_due, promotion_step, start_or_reject,
     },
@@ -94,7 +94,8 @@ impl RolloutReconciler {
         self.checks.insert(checks).next(context, &head, elapsed, now).await
     }
 
-    /// Returns the action that follows from comparing the processes of both releases.
+    /// Returns the action that follows from comparing the processes of both releases. If they raise
+    /// no question, that may be the end of the bake.
     async fn check_processes(
         &mut self,
         context: &LeaderContext,
@@ -106,7 +107,12 @@ impl RolloutReconciler {
         let elapsed = self.clock.elapsed(&head, now);
         let requests =
             self.checks.as_ref().map(|checks| checks.requests.clone()).unwrap_or_default();
-        self.processes.next(context, head, elapsed, requests).await
+        let action = self.processes.next(context, head.clone(), elapsed, requests).await?;
+        if action.is_some() || self.processes.needs_time() {
+            return Ok(action);
+        }
+        let traffic = self.checks.as_ref().and_then(|checks| checks.traffic.as_ref());
+        early_end(&context.node.view(), &head, elapsed, traffic)
     }
 
     fn takes_readings(&self) -> bool {

@@ -2,7 +2,10 @@
 //! stops hung ones when the servers say that it is this target's turn.
 
 use super::pipeline::Pipeline;
-use crate::{decide, processes::failure_details};
+use crate::{
+    decide,
+    processes::{failure_details, probe::is_refusal},
+};
 use swell_records::fleet::observation::TargetFailure;
 use swell_values::{ids::DeploymentId, units::Timestamp};
 use swell_wire::desired::DesiredTarget;
@@ -50,7 +53,17 @@ impl Pipeline {
         let Some(instance) = decide::slow_starter(&self.view()).cloned() else { return };
         let dir = self.dir_of(&instance);
         let read = tokio::task::spawn_blocking(move || failure_details::output_tail(&dir)).await;
-        self.last.entry(instance.id).or_default().early_output =
-            Some((read.unwrap_or_default(), now));
+        let output = read.unwrap_or_default();
+        let last = self.last.entry(instance.id).or_default();
+
+        // A program that answers its probes with errors may print a line for each of them.
+        let is_progress = last.early_output.as_ref().is_some_and(|(before, _)| *before != output)
+            && last.probe.as_deref().is_some_and(is_refusal);
+        last.early_output = Some((output, now));
+        if let Some(observed) = self.observed.get_mut(&instance.id)
+            && is_progress
+        {
+            observed.progressed_at = now;
+        }
     }
 }

@@ -21,7 +21,11 @@ use crate::{
         deliver::{self, DeliverError},
         secrets::{self, Delivery},
     },
-    processes::failure_details::{self, LastSeen, UploadedOutput},
+    processes::{
+        failure_details::{self, LastSeen, UploadedOutput},
+        listeners,
+        watch::Watcher,
+    },
     state::{
         ballast,
         journal::{Departure, Instance, Journal, Role},
@@ -325,6 +329,7 @@ impl Pipeline {
             self.observed.get(&id),
             Some(Observed { process: Process::Up { passed: true, .. }, .. })
         );
+        let was_warm = self.journal.instance(id).is_some_and(|one| one.role == Role::Warm);
         let mut journal = self.journal.clone();
         if let Some(instance) = journal.instance_mut(id) {
             // An in-place instance is reported as serving as soon as it answers, even before the
@@ -341,6 +346,9 @@ impl Pipeline {
 
         self.commit(journal).await?;
         swell_system::crash::point("agent::leave_recorded");
+        if let Some(observed) = self.observed.get_mut(&id) {
+            observed.is_unused = was_warm;
+        }
         Ok(())
     }
 
@@ -364,10 +372,24 @@ impl Pipeline {
         }
         self.commit_best_effort(journal).await;
         swell_system::crash::point("agent::drain_recorded");
+        let was_warm = self.observed.get(&id).is_some_and(|observed| observed.is_unused);
+        let is_unused = was_warm && !self.may_have_connections(id).await;
         let now = self.context.now();
         if let Some(observed) = self.observed.get_mut(&id) {
             observed.draining_since = now;
+            observed.is_unused = is_unused;
         }
+    }
+
+    /// False only if nobody is connected to a port of the instance. Gateways close a connection
+    /// that has been idle for a second, so one that is open may carry a request.
+    async fn may_have_connections(&self, id: u64) -> bool {
+        let Some(instance) = self.journal.instance(id) else { return true };
+        let Some(pid) = self.watchers.get(&id).and_then(Watcher::command_pid) else { return true };
+        let ports =
+            Vec::from_iter(instance.ports.keys().filter_map(|name| instance.listening_port(name)));
+        let read = tokio::task::spawn_blocking(move || listeners::has_connections(pid, &ports));
+        read.await.ok().flatten().unwrap_or(true)
     }
 
     pub(super) fn stop(&mut self, id: u64) {

@@ -84,8 +84,8 @@ pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
                 alarm.is_due(view.now + APPLICATION_CHECKED_EVERY_MS);
             }
             Process::Up { stopping: false, .. } => {
-                let drain_ms =
-                    if instance.served { instance.settings.settings.stop.drain.0 } else { 0 };
+                let may_serve = instance.served && !observed.is_unused;
+                let drain_ms = if may_serve { instance.settings.settings.stop.drain.0 } else { 0 };
                 if alarm.is_due(observed.draining_since.saturating_add(drain_ms)) {
                     return Some(Step::Stop(instance.id));
                 }

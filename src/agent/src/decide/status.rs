@@ -26,19 +26,37 @@ pub(super) fn fault(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> 
         Process::Up { passed: true, failures, .. } if failures >= UNHEALTHY_AFTER_FAILURES => {
             Some(Fault::StoppedAnswering)
         }
-        Process::Up { passed: false, since, .. } => alarm
-            .is_due(since.saturating_add(health.start_timeout.0))
-            .then_some(Fault::NeverAnswered),
+        Process::Up { passed: false, since, .. } => {
+            alarm.is_due(start_deadline(view, instance, since)).then_some(Fault::NeverAnswered)
+        }
         Process::Up { since, .. } if !instance.is_kept() && !is_ready(view, instance, alarm) => {
             // After `start_timeout`, allow time for `min_healthy` and for the probes that may fail.
             let grace = health.min_healthy.0
                 + u64::from(UNHEALTHY_AFTER_FAILURES) * (health.interval.0 + health.timeout.0);
-            alarm
-                .is_due(since.saturating_add(health.start_timeout.0).saturating_add(grace))
-                .then_some(Fault::Unsteady)
+            let deadline = start_deadline(view, instance, since).saturating_add(grace);
+            alarm.is_due(deadline).then_some(Fault::Unsteady)
         }
         Process::Up { .. } => None,
     }
+}
+
+/// When the first probe of a process that runs `since` then must have passed. The first start of a
+/// deployment counts from its latest progress, because no user waits for its failure.
+fn start_deadline(view: &View<'_>, instance: &Instance, since: u64) -> u64 {
+    let health = &instance.settings.settings.health;
+    let grace_ms = if view.journal.active.is_none() { health.first_start_grace().0 } else { 0 };
+    let progress_ms = view.observed(instance).progressed_at.saturating_sub(since);
+    since.saturating_add(health.start_timeout.0).saturating_add(progress_ms.min(grace_ms))
+}
+
+/// How long the probes of a new instance must pass. If its predecessor stays beside it, the
+/// gateways judge it, and can send its users back at once.
+fn min_healthy(view: &View<'_>, instance: &Instance) -> u64 {
+    let service = &instance.settings.settings;
+    let is_judged = view.desired.release().is_some_and(|release| {
+        view.staying().any(|old| old.service == instance.service && old.is_kept_by(release))
+    });
+    if is_judged { service.min_healthy_if_judged().0 } else { service.health.min_healthy.0 }
 }
 
 /// Whether an instance is proven healthy. A current instance always is. A kept instance only needs
@@ -52,7 +70,7 @@ pub(super) fn is_ready(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) 
             is_proven(view, instance, alarm)
         }
         Process::Up { passing_since: Some(since), stopping: false, .. } => {
-            alarm.is_due(since.saturating_add(instance.settings.settings.health.min_healthy.0))
+            alarm.is_due(since.saturating_add(min_healthy(view, instance)))
         }
         _ => false,
     }

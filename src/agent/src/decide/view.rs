@@ -108,6 +108,11 @@ pub(crate) struct Observed {
     pub confirmed: bool,
     /// The time at which the drain began. Meaningful only once the confirmation is recorded.
     pub draining_since: u64,
+    /// Whether the instance was warm when it began to leave, and has had no connection since its
+    /// departure was confirmed. It then needs no drain.
+    pub is_unused: bool,
+    /// When a process that did not listen yet was last seen to print something new.
+    pub progressed_at: u64,
     /// The earliest time to clean up or start the process. A failed step moves it into the future.
     pub retry_at: u64,
     /// Consecutive failures to clean up or start the process.
@@ -125,6 +130,8 @@ impl Observed {
             silence: Silence::Never,
             confirmed: false,
             draining_since: now,
+            is_unused: false,
+            progressed_at: 0,
             retry_at: now,
             failed_steps: 0,
         }
@@ -134,6 +141,7 @@ impl Observed {
     /// now, and its last exit does not count as a fault.
     pub fn take_back(&mut self, now: u64) {
         self.confirmed = false;
+        self.is_unused = false;
         if let Process::Down { .. } = self.process {
             self.process = Process::Down { restart_at: now };
             self.died = false;

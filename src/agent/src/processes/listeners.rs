@@ -1,5 +1,5 @@
-//! Explains why a program in a private network refuses connections, from the sockets on which it
-//! listens. Reads only /proc.
+//! Reads the sockets of a program from /proc: to explain why it refuses connections in a private
+//! network, and to find whether it has any.
 
 use std::{
     collections::BTreeSet,
@@ -14,6 +14,10 @@ pub(crate) const ONLY_LOOPBACK: &str = "it listens only on its loopback";
 pub(crate) const OTHER_PORT: &str = "it listens on another port";
 /// Maximum number of lines that are read from each table. Listeners come first.
 const LINES_MAX: usize = 64;
+/// A larger table of connections is not searched to its end.
+const CONNECTIONS_MAX: usize = 50_000;
+/// The states `SYN_RECV`, `ESTABLISHED` and `CLOSE_WAIT`, in which a request may await its answer.
+const OPEN_STATES: [&str; 3] = ["03", "01", "08"];
 
 /// Says what the network namespace of `pid` listens on, if that is not a reachable `port`.
 pub(crate) fn mismatch(pid: i32, port: u16) -> Option<String> {
@@ -33,6 +37,24 @@ pub(crate) fn is_only_on_ipv4_loopback(pid: i32, port: u16) -> bool {
     addresses.contains(&Ipv4Addr::LOCALHOST.into()) && addresses.iter().all(IpAddr::is_loopback)
 }
 
+/// Whether the network namespace of `pid` has an open connection to one of `ports`. None if that
+/// cannot be found out. Blocking.
+pub(crate) fn has_connections(pid: i32, ports: &[u16]) -> Option<bool> {
+    let ipv4 = File::open(format!("/proc/{pid}/net/tcp")).ok()?;
+    let ipv6 = File::open(format!("/proc/{pid}/net/tcp6")).ok();
+    let lines = [ipv4].into_iter().chain(ipv6).flat_map(|file| BufReader::new(file).lines());
+    for (count, line) in lines.enumerate() {
+        let line = line.ok().filter(|_line| count < CONNECTIONS_MAX)?;
+        if let Some((address, state)) = socket(&line)
+            && ports.contains(&address.port())
+            && OPEN_STATES.contains(&state)
+        {
+            return Some(true);
+        }
+    }
+    Some(false)
+}
+
 fn all(pid: i32) -> BTreeSet<SocketAddr> {
     let mut listeners = BTreeSet::new();
     for table in ["tcp", "tcp6"] {
@@ -45,11 +67,14 @@ fn all(pid: i32) -> BTreeSet<SocketAddr> {
 
 /// Parses a line of /proc/net/tcp or tcp6 (proc(5)), if it describes a socket that listens.
 pub(super) fn listener(line: &str) -> Option<SocketAddr> {
+    socket(line).and_then(|(address, state)| (state == "0A").then_some(address))
+}
+
+/// The local address and the state in such a line.
+fn socket(line: &str) -> Option<(SocketAddr, &str)> {
     let mut fields = line.split_whitespace();
     let (address, port) = fields.nth(1)?.split_once(':')?;
-    if fields.nth(1)? != "0A" {
-        return None;
-    }
+    let state = fields.nth(1)?;
 
     let mut bytes = Vec::new();
     for word in hex::decode(address).ok()?.chunks(4) {
@@ -59,5 +84,5 @@ pub(super) fn listener(line: &str) -> Option<SocketAddr> {
         Ok(octets) => IpAddr::V4(Ipv4Addr::from(octets)),
         Err(_) => IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?)),
     };
-    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+    Some((SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?), state))
 }

@@ -21,7 +21,7 @@ pub(crate) mod console;
 pub(crate) mod failure_details;
 pub(crate) mod kept_output;
 pub(crate) mod launch;
-mod listeners;
+pub(crate) mod listeners;
 pub(crate) mod logs;
 pub(crate) mod monitor;
 pub(crate) mod port_conflicts;

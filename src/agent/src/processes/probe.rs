@@ -122,6 +122,11 @@ pub(super) fn is_timeout(answer: &str) -> bool {
     line.contains(PROBE_TIMED_OUT) || line.contains(COMMAND_TIMED_OUT)
 }
 
+/// Whether the result of a failed probe says that nothing listens on its port.
+pub(crate) fn is_refusal(answer: &str) -> bool {
+    answer.lines().next().is_some_and(|line| line.contains("Connection refused"))
+}
+
 /// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone proves
 /// little, because middleware can send it without calling the application.
 async fn visit(address: SocketAddr, host: &str, path: &str, accept: &[u16]) -> Result<(), String> {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     listeners,
-    probe::{Question, is_timeout},
+    probe::{Question, is_refusal, is_timeout},
     warnings,
 };
 use crate::{
@@ -139,9 +139,15 @@ pub(crate) struct Watch {
 pub(crate) struct Watcher {
     stop: CancellationToken,
     task: tokio::task::JoinHandle<()>,
+    handle: ShimHandle,
 }
 
 impl Watcher {
+    /// The process id of the instance's command, if it is known.
+    pub fn command_pid(&self) -> Option<i32> {
+        self.handle.command_pid()
+    }
+
     /// Asks the instance to exit, according to its service's stop settings.
     pub fn stop(&self) {
         self.stop.cancel();
@@ -158,8 +164,9 @@ impl Watch {
     /// Starts the watching task.
     pub fn spawn(self) -> Watcher {
         let stop = CancellationToken::new();
+        let handle = self.handle.clone();
         let task = tokio::spawn(self.run(stop.clone()));
-        Watcher { stop, task }
+        Watcher { stop, task, handle }
     }
 
     async fn run(self, stop: CancellationToken) {
@@ -189,7 +196,7 @@ impl Watch {
 
     /// Adds to a refused connection where the program listens instead.
     fn explained(&self, failure: String) -> String {
-        if failure.lines().next().is_some_and(|line| line.contains("Connection refused"))
+        if is_refusal(&failure)
             && let Some(port) = self.private_port
             && let Some(pid) = self.handle.command_pid()
             && let Some(mismatch) = listeners::mismatch(pid, port)

@@ -469,6 +469,9 @@ pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
         Some(Unsplit::OldRelease) => {
             "the old release is down, or has none of its HTTP services in a form that can run beside it"
         }
+        None if settings.bake == Millis(0) && settings.fit == Some(BakeFit::Idle) => {
+            "there is next to no traffic; its first users decide, during its probation"
+        }
         None if settings.bake == Millis(0) => "its bake is 0s",
         None => return None,
     })

@@ -193,7 +193,7 @@ pub fn fitted_because(settings: &Settings) -> Option<&'static str> {
     Some(match settings.fit? {
         BakeFit::FirstDeploy => "this is the first deploy",
         BakeFit::Outage => "the old release is failing",
-        BakeFit::Idle => "there is no traffic",
+        BakeFit::Idle => "there is next to no traffic",
         BakeFit::Quiet => "there is little traffic",
     })
 }
@@ -228,7 +228,9 @@ pub fn event_sentence(event: &Event) -> Option<String> {
         }
         (EventKind::RolloutBakeChanged, _) => {
             let why = match cause {
-                "fix" => "the old release fails most requests and the new one does not",
+                "fix" => "the old release fails far more requests than the new one",
+                "evidence" => "nothing speaks against the release",
+                // Only version 0.2.0 gave these two reasons.
                 "traffic" => "requests have come",
                 _ => "no request has come",
             };

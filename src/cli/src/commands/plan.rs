@@ -53,9 +53,16 @@ pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
         keep_secrets: args.keep_secrets,
     };
 
-    let Answer { view: plan, value } = choose::plan(&client, request).await?;
-    context.output.result(&value, || text(&plan))?;
-    Ok(if changes_nothing(&plan) { Exit::Done } else { Exit::Changes })
+    show(context, &choose::plan(&client, request).await?)
+}
+
+/// Prints a plan, and returns the exit code that says whether it would change something.
+pub(super) fn show(
+    context: &Context,
+    Answer { view: plan, value }: &Answer<PlanView>,
+) -> Result<Exit> {
+    context.output.result(value, || text(plan))?;
+    Ok(if changes_nothing(plan) { Exit::Done } else { Exit::Changes })
 }
 
 /// Whether the plan would change nothing. A rollback always changes something, because the server

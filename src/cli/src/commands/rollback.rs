@@ -28,6 +28,9 @@ pub struct RollbackArgs {
     /// Reason, recorded in the event log
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
+    /// Only print the plan, with what is known against it; exits with 10
+    #[arg(long)]
+    pub dry_run: bool,
     #[command(flatten)]
     pub follow: FollowArgs,
 }
@@ -46,7 +49,12 @@ pub async fn run(context: &Context, args: RollbackArgs) -> Result<Exit> {
         keep_secrets: args.keep_secrets,
     };
 
-    let plan = choose::plan(&client, wanted).await?.view;
+    let answer = choose::plan(&client, wanted).await?;
+    if args.dry_run {
+        return super::plan::show(context, &answer);
+    }
+
+    let plan = answer.view;
     let environment = &plan.environment;
     // During a deploy, the rollback returns to the stable release. In that case, do not say that it
     // leaves the stable release.

@@ -9,6 +9,12 @@ use crate::{Variable, command::read_command, expand, read::Value, written_forms}
 /// Maximum number of statuses in `accept`.
 const STATUSES_MAX: usize = 32;
 
+/// A first start often fills a database or a cache, which later ones find ready.
+const FIRST_START_MAX: Millis = Millis::from_secs(300);
+
+/// `min_healthy` of a service whose users are watched, and whose old release can take them back.
+pub(crate) const JUDGED_MIN_HEALTHY: Millis = Millis::from_secs(1);
+
 /// The health check of a service. An instance is healthy once its probe has passed for
 /// `min_healthy` without a restart. The probe must pass for the first time within `start_timeout`.
 /// A service without a probe is healthy while it runs.
@@ -41,10 +47,12 @@ pub struct Health {
     /// Time after which a probe that has not finished fails, such as "1s" (50ms to 10m).
     #[schemars(with = "written_forms::DurationText")]
     pub timeout: Millis,
-    /// Time within which the probe must pass for the first time, such as "90s" (100ms to 1h).
+    /// Time within which the probe must pass for the first time, such as "90s" (100ms to 1h). With
+    /// the default, a first deploy gets up to 5m while it prints new output and does not listen yet.
     #[schemars(with = "written_forms::DurationText")]
     pub start_timeout: Millis,
     /// How long probes must keep passing before the service is healthy, such as "10s" (0s to 1h).
+    /// With the default, an HTTP service whose release is judged beside the old one needs only 1s.
     #[schemars(with = "written_forms::DurationText")]
     pub min_healthy: Millis,
     /// How long an instance may stay unhealthy before it is replaced, such as "30s" (0s to 1d).
@@ -88,6 +96,12 @@ pub enum Probe<'h> {
 }
 
 impl Health {
+    /// How much longer than `start_timeout` a first start may take while it makes progress.
+    pub fn first_start_grace(&self) -> Millis {
+        let is_default = self.start_timeout == Self::default().start_timeout;
+        Millis(if is_default { FIRST_START_MAX.0 - self.start_timeout.0 } else { 0 })
+    }
+
     /// Returns the probe that these settings ask for.
     pub fn probe(&self) -> Probe<'_> {
         match (&self.port, &self.http, &self.command[..]) {

@@ -20,6 +20,7 @@ use crate::{
     build::{SECRETS_MAX, VariableName, read_env, read_secret_name},
     command::{read_args, read_command},
     data::{Data, read_disposable, read_search_path},
+    health::JUDGED_MIN_HEALTHY,
     quantities::exact_size_if_any,
     read::Value,
     static_files, written_forms,
@@ -174,6 +175,12 @@ impl Service {
     pub fn speaks_http(&self) -> bool {
         matches!(self.health.probe(), Probe::Http { .. })
             || self.ports.keys().any(|port| port.as_str() == "http")
+    }
+
+    /// `health.min_healthy` for a release that starts beside the old one, and is judged.
+    pub fn min_healthy_if_judged(&self) -> Millis {
+        let is_default = self.health.min_healthy == Health::default().min_healthy;
+        if is_default && self.speaks_http() { JUDGED_MIN_HEALTHY } else { self.health.min_healthy }
     }
 
     /// The words of the command line that come from the image. [`Self::own_words`] follow them.

@@ -59,7 +59,7 @@ const NOT_SIMULATED: &[(&str, &[&str])] = &[
     ),
     (
         "they follow from the rate of users' requests, which is not simulated",
-        &["Rollout.PassFix", "Rollout.RefitBake"],
+        &["Rollout.PassFix", "Rollout.ShortenBake"],
     ),
 ];
 

@@ -217,7 +217,7 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         | RolloutAction::RecordNewErrors { rollout, .. }
         | RolloutAction::BeginRound { rollout, .. }
         | RolloutAction::Watch { rollout, .. }
-        | RolloutAction::RefitBake { rollout, .. }
+        | RolloutAction::ShortenBake { rollout, .. }
         | RolloutAction::PassFix { rollout, .. }
         | RolloutAction::RevertTargets { rollout, .. }
         | RolloutAction::FinishRollback { rollout, .. }

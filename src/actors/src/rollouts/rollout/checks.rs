@@ -62,6 +62,8 @@ pub(super) struct Checks {
     pub stage: Stage,
     /// The latest count of requests for each service. It stays while gateways reconnect.
     pub requests: BTreeMap<ServiceName, Requests>,
+    /// What the gateways reported last.
+    pub traffic: Option<TrafficReading>,
     gates: GateTasks,
     silence: GatewaySilence,
     series: BakeSeries,
@@ -79,6 +81,7 @@ impl Checks {
         Ok(Self {
             stage: Stage::of(rollout),
             requests: BTreeMap::new(),
+            traffic: None,
             gates,
             silence: GatewaySilence::default(),
             series: context.sessions.begin_series(rollout.id),
@@ -108,6 +111,7 @@ impl Checks {
             gates: self.gates.readings(),
         };
         let mut action = next_check(&context.node.view(), rollout, elapsed, &readings)?;
+        self.traffic = readings.traffic;
         self.read_at = action.is_none().then_some(now);
         if let Some(RolloutAction::RecordVerdict {
             evidence: Evidence::Traffic(evidence), ..

@@ -9,7 +9,7 @@ use swell_records::{
 };
 use swell_rules::rollout::{
     Stage,
-    processes::{ProcessReadings, Requests, Sample, is_baking, next_action},
+    processes::{ProcessReadings, Requests, Sample, is_baking, needs_time, next_action},
 };
 use swell_values::{ids::ServiceName, units::Millis};
 
@@ -28,6 +28,8 @@ pub(super) struct ProcessCheck {
     readings: ProcessReadings,
     sample_at: Millis,
     read_at: Millis,
+    /// Whether the latest readings of this bake leave no question open.
+    is_conclusive: bool,
 }
 
 impl ProcessCheck {
@@ -47,6 +49,11 @@ impl ProcessCheck {
     /// Whether the rollout bakes, and has two releases to compare.
     pub fn is_active(&self) -> bool {
         self.sample.is_some()
+    }
+
+    /// Whether the bake should go on, so that the processes can show more.
+    pub fn needs_time(&self) -> bool {
+        self.is_active() && !self.is_conclusive
     }
 
     /// Takes the readings, unless that was just done, and returns the resulting action.
@@ -71,6 +78,7 @@ impl ProcessCheck {
         self.readings.add(elapsed, head.step_duration(), reports, requests);
         let rollout = Rollout::without_targets(&context.node.view(), head)?;
         let action = next_action(&rollout, sample, &self.readings);
+        self.is_conclusive = !needs_time(&rollout, sample, &self.readings);
         if action.is_none() {
             self.read_at = Millis(elapsed.0 + READ_EVERY.0);
         }

@@ -125,8 +125,18 @@ pub enum RolloutAction {
         #[serde(default, rename = "next")]
         step: WatchStep,
     },
-    /// Changes the length of a bake that was fitted to other traffic: `rollout.bake-changed`.
-    RefitBake { rollout: RolloutId, has_traffic: bool },
+    /// Ends a bake that has its evidence after `duration`: `rollout.bake-changed`. The command of
+    /// version 0.2.0 names no bake, and is rejected.
+    #[serde(alias = "RefitBake")]
+    ShortenBake {
+        rollout: RolloutId,
+        #[serde(default)]
+        wave: u32,
+        #[serde(default)]
+        step: u32,
+        #[serde(default)]
+        duration: Millis,
+    },
     /// Passes the analysis because the release ends an outage, and ends the bake after `elapsed`:
     /// `rollout.gate-judged`, `rollout.bake-changed`.
     PassFix {

@@ -183,6 +183,9 @@ pub struct Settings {
     /// Why `bake` or the number of bakes differs from the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fit: Option<BakeFit>,
+    /// Whether a bake ends as soon as it has its evidence. `bake` is then the longest that it lasts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_by_evidence: bool,
 }
 
 /// The circumstance to which the bakes of a rollout are fitted.
@@ -192,7 +195,7 @@ pub enum BakeFit {
     FirstDeploy,
     /// The old release serves hardly anybody, and cannot be compared with.
     Outage,
-    /// No requests come.
+    /// Next to no requests come.
     Idle,
     /// Too few requests come to judge a small share of them.
     Quiet,

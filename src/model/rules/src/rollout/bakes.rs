@@ -3,14 +3,14 @@
 
 use roaring::RoaringBitmap;
 use swell_analysis::Weight;
-use swell_pipeline_file::{Deploy, Strategy};
+use swell_pipeline_file::{Deploy, Inconclusive, Strategy};
 use swell_records::{
     failing_requests::LastMinute,
     fleet::{Environment, ObservedTargets, chunk::chunk_numbers, members},
     gate::Gate,
     release::{Release, release_key},
     rollout::{
-        Deployment, Settings, Unsplit,
+        Deployment, RolloutHead, Settings, Unsplit,
         plan::Plan,
         state::{BakeFit, Step},
     },
@@ -18,13 +18,18 @@ use swell_records::{
 };
 use swell_values::units::Millis;
 
-use super::plan::{PlanInput, steps::set_steps};
+use super::{
+    plan::{PlanInput, steps::set_steps},
+    processes::is_baking,
+};
 use crate::workload::placement::Reported;
 
 /// The most targets of an environment whose bakes follow its traffic.
 const SMALL_TARGETS_MAX: u32 = 3;
 /// With fewer requests a minute, five minutes at 5% bring the judge too few of them.
 const BUSY_REQUESTS_MIN: u64 = 200;
+/// With fewer than this, a bake would mostly wait for the new release's first request.
+const QUIET_REQUESTS_MIN: u64 = 4;
 /// The fewest failed requests that can show an outage.
 pub(super) const OUTAGE_ERRORS_MIN: u64 = 5;
 /// The fewest restarts of a target's instances that show a crash loop.
@@ -35,6 +40,8 @@ pub(super) struct Circumstances<'a> {
     pub environment: &'a Environment,
     pub deployment: Option<&'a Deployment>,
     pub deploy: &'a Deploy,
+    /// Whether the release has a service without HTTP, which only a bake can judge.
+    pub has_workers: bool,
     /// The requests of the last minute. None if they are not known.
     pub recent: Option<LastMinute>,
 }
@@ -47,7 +54,7 @@ pub(super) fn plan_steps<T: ReadTables>(
     settings: &mut Settings,
     circumstances: &Circumstances<'_>,
 ) -> Result<(), TablesError> {
-    let Circumstances { environment, deployment, deploy, recent } = circumstances;
+    let Circumstances { environment, deployment, deploy, recent, .. } = circumstances;
     let is_rescue = match deployment {
         Some(deployment) if settings.unsplit.is_none() => is_down(tables, deployment, *recent)?,
         _ => false,
@@ -74,10 +81,35 @@ fn fit<T: ReadTables>(
     settings: &mut Settings,
     circumstances: &Circumstances<'_>,
 ) -> Result<(), TablesError> {
-    let Some(fit) = choose(tables, plan, settings, circumstances)? else { return Ok(()) };
-    apply_fit(settings, fit, circumstances.environment);
+    let Circumstances { environment, deployment, deploy, recent, .. } = circumstances;
+    let is_exempt = matches!(settings.unsplit, Some(Unsplit::Rollback | Unsplit::Detached));
+    if is_exempt || deploy.strategy == Strategy::Rolling || deploy.sets_pace() {
+        return Ok(());
+    }
 
-    let policy = &circumstances.environment.policy;
+    // Where traffic is split, the judge sees for itself whether the release ends an outage.
+    if let Some(deployment) = deployment
+        && deployment.stable.is_some()
+        && settings.unsplit.is_some()
+        && (fails_most(*recent) || is_down(tables, deployment, *recent)?)
+    {
+        settings.fit = Some(BakeFit::Outage);
+    } else if is_small(plan) {
+        settings.fit = fit_of_small_site(settings, *recent);
+        settings.ends_by_evidence = may_rely_on_probation(settings, deploy);
+    }
+    let Some(fit) = settings.fit else { return Ok(()) };
+
+    let policy = &environment.policy;
+    let bake = Millis::from_secs(match fit {
+        BakeFit::FirstDeploy => 0,
+        BakeFit::Outage => 15,
+        BakeFit::Idle if settings.ends_by_evidence && !circumstances.has_workers => 0,
+        BakeFit::Idle => 60,
+        BakeFit::Quiet => 300,
+    });
+    settings.bake = bake.max(policy.min_bake.unwrap_or_default());
+
     if settings.bake == Millis(0) {
         keep_bakes(plan, |_| false);
     } else if fit == BakeFit::Outage || policy.max_first_wave.is_some() {
@@ -93,47 +125,34 @@ fn fit<T: ReadTables>(
     Ok(())
 }
 
-/// Sets the length of the bakes.
-pub(super) fn apply_fit(settings: &mut Settings, fit: BakeFit, environment: &Environment) {
-    let bake = Millis::from_secs(match fit {
-        BakeFit::FirstDeploy => 0,
-        BakeFit::Outage => 15,
-        BakeFit::Idle => 60,
-        BakeFit::Quiet => 300,
-    });
-    settings.fit = Some(fit);
-    settings.bake = bake.max(environment.policy.min_bake.unwrap_or_default());
+fn is_small(plan: &Plan) -> bool {
+    plan.total <= SMALL_TARGETS_MAX && plan.waves.iter().all(|wave| wave.region.is_none())
 }
 
-fn choose<T: ReadTables>(
-    tables: &T,
-    plan: &Plan,
-    settings: &Settings,
-    Circumstances { deployment, deploy, recent, .. }: &Circumstances<'_>,
-) -> Result<Option<BakeFit>, TablesError> {
-    let is_exempt = matches!(settings.unsplit, Some(Unsplit::Rollback | Unsplit::Detached));
-    if is_exempt || deploy.strategy == Strategy::Rolling || deploy.sets_pace() {
-        return Ok(None);
-    }
-
-    // Where traffic is split, the judge sees for itself whether the release ends an outage.
-    if let Some(deployment) = deployment
-        && deployment.stable.is_some()
-        && settings.unsplit.is_some()
-        && (fails_most(*recent) || is_down(tables, deployment, *recent)?)
-    {
-        return Ok(Some(BakeFit::Outage));
-    }
-
-    if plan.total > SMALL_TARGETS_MAX || plan.waves.iter().any(|wave| wave.region.is_some()) {
-        return Ok(None);
-    }
-    Ok(match (settings.unsplit, recent.map(|minute| minute.requests)) {
+/// None for a busy site, and if the traffic is not known.
+fn fit_of_small_site(settings: &Settings, recent: Option<LastMinute>) -> Option<BakeFit> {
+    match (settings.unsplit, recent.map(|minute| minute.requests)) {
         (Some(Unsplit::FirstDeploy), _) => Some(BakeFit::FirstDeploy),
-        (Some(Unsplit::NoHttp), _) | (_, Some(0)) => Some(BakeFit::Idle),
+        (Some(Unsplit::NoHttp), _) | (_, Some(..QUIET_REQUESTS_MIN)) => Some(BakeFit::Idle),
         (_, Some(..BUSY_REQUESTS_MIN)) => Some(BakeFit::Quiet),
         _ => None,
-    })
+    }
+}
+
+/// Whether what a short bake misses can be left to the watch. That cannot take back an irreversible
+/// release, or one with an `after` task. And a team that wants to be asked about a release that was
+/// not judged gets the whole bake first.
+fn may_rely_on_probation(settings: &Settings, deploy: &Deploy) -> bool {
+    !settings.irreversible
+        && deploy.after.is_none()
+        && settings.analysis.inconclusive != Inconclusive::Pause
+}
+
+/// Whether `rollout` is in a bake that its evidence may still shorten.
+pub(super) fn may_end_early(rollout: &RolloutHead) -> bool {
+    rollout.settings.ends_by_evidence
+        && is_baking(rollout)
+        && rollout.clearance.shortened_bake.is_none()
 }
 
 fn fails_most(recent: Option<LastMinute>) -> bool {
@@ -184,7 +203,7 @@ fn count_serving<T: ReadTables>(
 }
 
 /// The `targets` whose instances have been restarted again and again.
-fn crashing<T: ReadTables>(
+pub(super) fn crashing<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     targets: &RoaringBitmap,

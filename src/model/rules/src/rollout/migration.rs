@@ -75,7 +75,7 @@ pub fn may_have_changed_data<T: ReadTables>(
 
 /// The services with data that run a ready-made image in `new`, and ran another one in `old`. Such
 /// programs convert their data when they start, without any task.
-pub(super) fn changed_images<'r>(
+pub fn changed_images<'r>(
     old: &'r Release,
     new: &'r Release,
 ) -> impl Iterator<Item = &'r ServiceName> {

@@ -213,6 +213,7 @@ pub fn planned_for_traffic<T: ReadTables>(
         environment: &environment,
         deployment: deployment.as_ref(),
         deploy: &deploy,
+        has_workers: release.file.service.values().any(|service| !service.speaks_http()),
         recent,
     };
     bakes::plan_steps(tables, &mut plan, &input, &mut settings, &circumstances)?;
@@ -475,6 +476,10 @@ pub(crate) fn settings<T: ReadTables>(
         Some(stable) => splittable(&stable.file, &release.file).err(),
     };
 
+    let graces = release.file.service.values().map(|service| service.health.first_start_grace().0);
+    let first_start_ms =
+        if unsplit == Some(Unsplit::FirstDeploy) { graces.max().unwrap_or(0) } else { 0 };
+
     let mut analysis = deploy.analysis.unwrap_or_default();
     if environment.policy.pause_inconclusive {
         analysis.mode = AnalysisMode::Enforce;
@@ -488,7 +493,7 @@ pub(crate) fn settings<T: ReadTables>(
         bake,
         // If the file sets no deadline, use the default deadline of the slowest release involved,
         // so that the old release has time to stop and the new one to start.
-        batch_deadline: deploy.deadline.unwrap_or(slowest),
+        batch_deadline: deploy.deadline.unwrap_or(Millis(slowest.0 + first_start_ms)),
         rollback_deadline: slowest,
         rollback_max_unavailable,
         irreversible: deploy.irreversible,
@@ -496,6 +501,7 @@ pub(crate) fn settings<T: ReadTables>(
         analysis,
         checks_regions: purpose == Purpose::Deploy && !deploy.order.names().is_empty(),
         fit: None,
+        ends_by_evidence: false,
     })
 }
 

@@ -2,6 +2,7 @@
 
 use swell_analysis::{Finding, Symptom};
 use swell_records::{
+    failing_requests::FailureRate,
     fleet::Environment,
     rejection::RuleError,
     release::{Release, release_key},
@@ -42,7 +43,7 @@ pub fn way_back<T: ReadTables>(
 }
 
 /// Whether a verdict with `evidence` would send the users of `rollout` to a release that does worse
-/// than the one that they would leave (invariant 25).
+/// than the one that they would leave.
 ///
 /// A release whose instances fail, or which answers wrongly, serves nobody however the old one
 /// does. So only failed requests are weighed against each other.
@@ -72,6 +73,14 @@ pub(crate) fn is_worse_than_staying<T: ReadTables>(
         }
         _ => false,
     })
+}
+
+/// The requests that `release` failed during the last rollout, if that speaks against going back.
+pub fn known_failures(deployment: &Deployment, release: &ReleaseId) -> Option<FailureRate> {
+    let watch = deployment.watch.as_ref().filter(|watch| watch.old == *release)?;
+    let of_migration = watch.lasting_finding().filter(|finding| finding.migration.is_some());
+    let rates = watch.old_is_worse.or(of_migration.map(|finding| finding.rates))?;
+    (rates.old.errors > 0).then_some(rates.old)
 }
 
 /// Whether `release` is an earlier one that has neither been quarantined nor failed to come back.

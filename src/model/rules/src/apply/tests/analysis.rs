@@ -7,7 +7,9 @@ use swell_records::{
     fleet::{EnvironmentAction, EnvironmentEdit, FleetAction},
     gate::Gate,
     health::HealthState,
-    rollout::{Disturbance, Evidence, PauseReason, RolloutAction, RolloutState, Verdict},
+    rollout::{
+        Disturbance, Evidence, PauseReason, RolloutAction, RolloutState, Verdict, state::BakeFit,
+    },
 };
 use swell_values::{
     ids::{GatewayId, ReleaseId},
@@ -27,7 +29,7 @@ use crate::{
         failing_requests,
         health::DeploymentHealth,
     },
-    rollout::checks::{GatewaySilence, Readings, next_check},
+    rollout::checks::{GatewaySilence, Readings, early_end, next_check},
     testing::*,
 };
 
@@ -280,15 +282,51 @@ fn one_client_that_retries_a_broken_request_is_no_outage() {
     assert_eq!(action(&deploy, &readings(&deploy, &report, 30), 30), None);
 }
 
-#[test]
-fn idle_bake_grows_with_the_first_request_and_lasts_while_all_requests_have_failed() {
-    let mut deploy = baking("bake = '1m'\ntraffic = ['12%', '50%']");
+/// A bake of up to five minutes that ends by evidence.
+fn baking_by_evidence(fit: Option<BakeFit>) -> SecondDeploy {
+    let mut deploy = baking("bake = '5m'\ntraffic = ['12%', '50%']");
     let mut rollout = deploy.world.rollout(deploy.id);
-    rollout.settings.fit = Some(swell_records::rollout::state::BakeFit::Idle);
+    rollout.settings.fit = fit;
+    rollout.settings.ends_by_evidence = true;
     deploy.world.store(rollout);
+    deploy
+}
 
-    deploy.world.ok(after_requests(&deploy, 1, true, 60).unwrap());
-    assert_eq!(deploy.head().step_duration(), Millis::from_secs(300));
+fn end_after(deploy: &SecondDeploy, load: Load, seconds: u64) -> Option<RolloutAction> {
+    let readings = readings(deploy, &recorded(deploy, load, seconds), seconds);
+    let elapsed = Millis::from_secs(seconds);
+    early_end(&deploy.world.tables, &deploy.head(), elapsed, readings.traffic.as_ref()).unwrap()
+}
+
+#[test]
+fn quiet_bake_ends_after_half_a_minute_unless_a_request_has_failed() {
+    let mut deploy = baking_by_evidence(Some(BakeFit::Quiet));
+    assert_eq!(end_after(&deploy, IDLE, 20), None);
+    let one_failure = Load { new: |number| if number == 1 { FAILED } else { GOOD }, ..IDLE };
+    assert_eq!(end_after(&deploy, one_failure, 60), None);
+
+    let end = end_after(&deploy, IDLE, 30).unwrap();
+    deploy.world.ok(end);
+    assert_eq!(deploy.head().step_duration(), Millis::from_secs(32));
+    assert_eq!(end_after(&deploy, IDLE, 31), None);
+    assert_eq!(judged(&deploy, IDLE, 32), Some((Verdict::Pass, Finding::TooFewRequests)));
+}
+
+#[test]
+fn busy_bake_ends_after_a_minute_and_a_thousand_requests_and_a_set_bake_never_early() {
+    let deploy = baking_by_evidence(None);
+    let load = Load { per_second: 10, ..FINE };
+    assert_eq!(end_after(&deploy, FINE, 40), None);
+    assert!(end_after(&deploy, FINE, 60).is_some());
+    assert_eq!(end_after(&deploy, load, 80), None);
+    assert!(end_after(&deploy, load, 120).is_some());
+
+    assert_eq!(end_after(&baking("bake = '5m'"), FINE, 120), None);
+}
+
+#[test]
+fn bake_lasts_while_all_requests_have_failed() {
+    let mut deploy = baking_by_evidence(Some(BakeFit::Quiet));
     assert_eq!(after_requests(&deploy, 2, true, 400), None);
     deploy.world.ok(after_requests(&deploy, 3, true, 500).unwrap());
     assert_eq!(deploy.traffic(), "0%");

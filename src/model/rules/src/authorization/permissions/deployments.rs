@@ -119,7 +119,7 @@ impl<T: ReadTables> Proposer<'_, T> {
             | RolloutAction::RecordVerdict { .. }
             | RolloutAction::BeginRound { .. }
             | RolloutAction::Watch { .. }
-            | RolloutAction::RefitBake { .. }
+            | RolloutAction::ShortenBake { .. }
             | RolloutAction::PassFix { .. }
             | RolloutAction::ReplaceCanary { .. }
             | RolloutAction::Warn { .. }

@@ -1,11 +1,11 @@
-//! Applies the commands that change the length of a running bake. No bake becomes shorter than its
+//! Applies the commands that shorten a running bake. No bake becomes shorter than its
 //! environment's minimum.
 
 use swell_records::{
     event::{DataKey, EventKind},
     gate::Gate,
     rejection::{RefusedStep, RuleError},
-    rollout::{Evidence, Verdict, state::BakeFit},
+    rollout::{Evidence, RolloutHead, Verdict},
     tables::Tables,
 };
 use swell_values::{ids::RolloutId, subject::Subject, units::Millis};
@@ -14,27 +14,21 @@ use super::{
     forward::{GatePosition, record_verdict},
     steps::{illegal, named_event, open_head, save_head},
 };
-use crate::{context::Context, rollout::bakes::apply_fit};
+use crate::{context::Context, rollout::bakes::may_end_early};
 
-/// Fits the bake to traffic that has appeared or vanished since the rollout started.
-pub(super) fn refit<T: Tables>(
+/// Ends the bake at `wave` and `step` after `duration`, because it has its evidence.
+pub(super) fn shorten<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
-    has_traffic: bool,
+    wave: u32,
+    step: u32,
+    duration: Millis,
 ) -> Result<Subject, RuleError> {
-    let mut rollout = open_head(context, id, RefusedStep::Watch)?;
-    let fit = match rollout.settings.fit {
-        Some(BakeFit::Idle) if has_traffic => BakeFit::Quiet,
-        Some(BakeFit::Quiet) if !has_traffic => BakeFit::Idle,
-        _ => return Err(illegal(&rollout, RefusedStep::WatchAnother)),
-    };
-    let environment = context.environment(&rollout.environment)?;
-    apply_fit(&mut rollout.settings, fit, &environment);
-
-    named_event(context, &rollout, EventKind::RolloutBakeChanged)
-        .data(DataKey::Reason, if has_traffic { "traffic" } else { "no-traffic" })
-        .data(DataKey::DurationMs, rollout.settings.bake.0);
-    save_head(context, rollout)
+    let rollout = open_head(context, id, RefusedStep::Watch)?;
+    if !may_end_early(&rollout) || (rollout.wave, rollout.step) != (wave, step) {
+        return Err(illegal(&rollout, RefusedStep::WatchAnother));
+    }
+    end_after(context, rollout, duration, "evidence")
 }
 
 /// Passes the analysis of a release that ends an outage, and ends the bake after `elapsed`.
@@ -46,17 +40,25 @@ pub(super) fn pass_fix<T: Tables>(
     evidence: &Evidence,
 ) -> Result<Subject, RuleError> {
     record_verdict(context, id, position, Verdict::Pass, evidence)?;
-    let mut rollout = context.rollout_head(id)?;
+    let rollout = context.rollout_head(id)?;
     // A query needs the whole bake to collect its values.
     if rollout.pending.iter().any(|gate| matches!(gate, Gate::Prometheus(_))) {
         return Ok(Subject::Rollout(id));
     }
+    end_after(context, rollout, elapsed, "fix")
+}
 
+fn end_after<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: RolloutHead,
+    duration: Millis,
+    reason: &str,
+) -> Result<Subject, RuleError> {
     let least = context.environment(&rollout.environment)?.policy.min_bake.unwrap_or_default();
-    let duration = Millis(elapsed.0 / 1000 * 1000).max(least).min(rollout.settings.bake);
+    let duration = Millis(duration.0 / 1000 * 1000).max(least).min(rollout.settings.bake);
     rollout.clearance.shortened_bake = Some(duration);
     named_event(context, &rollout, EventKind::RolloutBakeChanged)
-        .data(DataKey::Reason, "fix")
+        .data(DataKey::Reason, reason)
         .data(DataKey::DurationMs, duration.0);
     save_head(context, rollout)
 }

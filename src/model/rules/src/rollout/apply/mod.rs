@@ -139,8 +139,8 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::Watch { rollout, after, step } => {
             watch::apply(context, *rollout, *after, step)
         }
-        RolloutAction::RefitBake { rollout, has_traffic } => {
-            bakes::refit(context, *rollout, *has_traffic)
+        RolloutAction::ShortenBake { rollout, wave, step, duration } => {
+            bakes::shorten(context, *rollout, *wave, *step, *duration)
         }
         RolloutAction::PassFix { rollout, wave, step, elapsed, evidence } => {
             let position = forward::GatePosition { wave: *wave, step: *step, gate: Gate::Analysis };

@@ -134,6 +134,7 @@ pub(super) fn start<T: Tables>(
         environment: &environment,
         deployment: Some(&deployment),
         deploy: &deploy,
+        has_workers: release.file.service.values().any(|service| !service.speaks_http()),
         recent,
     };
     bakes::plan_steps(

@@ -39,6 +39,8 @@ use crate::{
 /// caches are cold.
 const WARM_UP_SHARE: u64 = 5;
 const WARM_UP_MAX: Millis = Millis::from_secs(30);
+/// The bake of a quiet site may end after half a minute.
+const SHORT_WARM_UP_MAX: Millis = Millis::from_secs(10);
 
 /// The least warm time that is left after a withdrawal. It is enough for another one to begin.
 const WARM_EXTENSION: Millis = Millis::from_secs(120);
@@ -161,8 +163,7 @@ pub(super) fn shift<T: Tables>(
     if !matches!(pause, Some(PauseReason::Suspect(_))) && !rollout.is_interrupted() {
         trial = trial_of(rollout, &present(context, rollout)?);
         if rollout.pending.contains(&Gate::Analysis) {
-            let warm_up = Millis(rollout.settings.bake.0 / WARM_UP_SHARE).min(WARM_UP_MAX);
-            trial.round = Some(begin_round(split, rollout, region_of(rollout), warm_up));
+            trial.round = Some(begin_round(split, rollout, region_of(rollout), warm_up(rollout)));
         }
     }
     split.has_fuse = has_fuse(rollout);
@@ -171,6 +172,13 @@ pub(super) fn shift<T: Tables>(
         note_switch(&mut deployment, context.at);
     }
     context.put_deployment(&mut deployment)
+}
+
+fn warm_up(rollout: &RolloutHead) -> Millis {
+    let settings = &rollout.settings;
+    let may_be_short = settings.ends_by_evidence && settings.fit.is_some();
+    let most = if may_be_short { SHORT_WARM_UP_MAX } else { WARM_UP_MAX };
+    Millis(settings.bake.0 / WARM_UP_SHARE).min(most)
 }
 
 /// Takes all users off the new release for a withdrawal.

@@ -5,6 +5,7 @@
 mod conclusion;
 mod custom;
 mod earlier;
+mod early_end;
 mod flood;
 mod review;
 mod traffic;
@@ -35,6 +36,7 @@ pub use self::{
         comparison_times, query_interval,
     },
     earlier::verdicts_of,
+    early_end::early_end,
     traffic::{GATEWAY_SILENCE_MAX, GatewaySilence, TrafficReading, assess},
 };
 

@@ -1,5 +1,5 @@
 //! Reviews the conclusion of an analysis in the light of the rollout's circumstances: a release
-//! without a control group, a release that ends an outage, and a bake that follows its traffic.
+//! without a control group, a release that ends an outage, and one that has served nobody.
 
 use swell_analysis::{Figures, Finding, Severity, Slot, Symptom};
 use swell_records::{
@@ -10,7 +10,6 @@ use swell_records::{
     rollout::{
         Deployment, Evidence, RolloutAction, RolloutHead, Split, TrafficEvidence, Verdict,
         finding::{FindingKind, Obstacle},
-        state::BakeFit,
         watch::{self, Trigger, Watch, WatchPhase, WatchStep, Withdrawal},
     },
     tables::{ReadTables, TablesError, key},
@@ -28,12 +27,6 @@ use crate::rollout::{bakes::OUTAGE_ERRORS_MIN, watch::obstacle::Case};
 const FIX_REQUESTS_MIN: u64 = 5;
 /// A shorter outage may be the restart of one instance.
 const OUTAGE_MIN: Millis = Millis::from_secs(5);
-/// A site that had requests before the rollout counts as idle after this long without one. It is
-/// longer than the minute in which many monitors repeat their request.
-const IDLE_AFTER: Millis = Millis::from_secs(70);
-/// The longest that a quiet bake waits for the new release to serve a request.
-const QUIET_BAKE_MAX: Millis = Millis::from_secs(900);
-
 /// How long after its end a bake waits for an outage to pass, if every request has failed.
 const OUTAGE_WAIT_MAX: Millis = Millis::from_secs(300);
 
@@ -82,10 +75,7 @@ pub(super) fn review<T: ReadTables>(
         (_, Some(first)) if may_pass && finds(FindingKind::MovedForward) => {
             pass_fix(tables, rollout, elapsed, first)
         }
-        (conclusion, _) => {
-            let reviewed = if may_pass { follow_traffic(rollout, elapsed, &results) } else { None };
-            Ok(reviewed.unwrap_or(conclusion.into()))
-        }
+        (conclusion, _) => Ok(conclusion.into()),
     };
     Ok(without_blind_pass(rollout, elapsed, reviewed?))
 }
@@ -220,30 +210,4 @@ fn pass_fix<T: ReadTables>(
     let RolloutHead { id, wave, step, .. } = *rollout;
     let pass = RolloutAction::PassFix { rollout: id, wave, step, elapsed, evidence };
     Ok(Reviewed::Propose(Box::new(pass)))
-}
-
-/// Corrects a bake that was fitted to other traffic than it gets. A quiet bake also goes on until
-/// the new release has served a request.
-fn follow_traffic(
-    rollout: &RolloutHead,
-    elapsed: Millis,
-    results: &[TrafficEvidence],
-) -> Option<Reviewed> {
-    let controlled = results.iter().filter(|result| result.assessment.has_control);
-    let old = FailureRate::sum(controlled.map(|result| result.assessment.old));
-    let new = FailureRate::sum(results.iter().map(|result| result.assessment.new));
-    let has_traffic = new.requests > 0 || old.requests > 0;
-    let refit = RolloutAction::RefitBake { rollout: rollout.id, has_traffic };
-
-    let may_get_request = new.errors > 0 || old.requests >= 3;
-    let is_untried = new.errors == new.requests && may_get_request;
-    match rollout.settings.fit? {
-        BakeFit::Idle if has_traffic => Some(Reviewed::Propose(Box::new(refit))),
-        // The gateways' own time shows that they have measured all along.
-        BakeFit::Quiet if !has_traffic && results.first()?.watched >= IDLE_AFTER => {
-            Some(Reviewed::Propose(Box::new(refit)))
-        }
-        BakeFit::Quiet if is_untried && elapsed < QUIET_BAKE_MAX => Some(Reviewed::Wait),
-        _ => None,
-    }
 }

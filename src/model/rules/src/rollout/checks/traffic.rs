@@ -197,7 +197,7 @@ pub(super) fn conclude(
     }
 
     let analysis = &rollout.settings.analysis;
-    let bake = rollout.settings.bake;
+    let bake = rollout.step_duration();
     let results = assess(verdicts, rollout, split, &reading.traffic);
     let first = results.first()?;
     let enforced =
@@ -297,7 +297,7 @@ fn needs_overtime(
 }
 
 /// Whether the raw figures exceed the limits, regardless of statistical significance.
-fn looks_worse(Assessment { new, old, .. }: &Assessment, analysis: &Analysis) -> bool {
+pub(super) fn looks_worse(Assessment { new, old, .. }: &Assessment, analysis: &Analysis) -> bool {
     let error_share = |figures: &Figures| figures.errors as f64 / figures.requests.max(1) as f64;
     let is_slower = |(new_us, old_us): (u64, u64)| {
         new_us as f64 > (old_us as f64 * analysis.p99.as_f64()).max(old_us as f64 + 25_000.0)

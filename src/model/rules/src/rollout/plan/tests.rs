@@ -290,6 +290,7 @@ fn in_place(bake: Millis, batch_deadline: Millis) -> Settings {
         rollback_max_unavailable: 1,
         checks_regions: false,
         fit: None,
+        ends_by_evidence: false,
         irreversible: false,
         unsplit: Some(Unsplit::InPlace),
         analysis: Analysis::default(),

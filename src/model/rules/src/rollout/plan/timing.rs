@@ -36,6 +36,8 @@ pub struct Timing {
     pub bake: Millis,
     /// How long a service must pass its probes before it counts as healthy.
     pub min_healthy: Millis,
+    /// The same if the judge compares the release with the old one.
+    pub min_healthy_if_judged: Millis,
     /// How long an old instance drains.
     pub drain: Millis,
     /// Whether an old instance stops before its successor starts, so that each change costs
@@ -66,6 +68,7 @@ impl Timing {
         Self {
             bake: deploy.bake,
             min_healthy: Millis(most(|service| service.health.min_healthy.0)),
+            min_healthy_if_judged: Millis(most(|service| service.min_healthy_if_judged().0)),
             drain: Millis(most(|service| service.stop.drain.0)),
             in_place,
             batched: in_place || deploy.strategy == Strategy::Rolling,
@@ -82,7 +85,10 @@ impl Timing {
         let Settings { bake, in_place, batched, batch_deadline, .. } = *settings;
         let (in_place, batched) =
             if settings.has_predecessor(stable) { (in_place, batched) } else { (false, false) };
-        Self { bake, in_place, batched, batch_deadline, ..self }
+        let is_judged = settings.unsplit.is_none();
+        let min_healthy = if is_judged { self.min_healthy_if_judged } else { self.min_healthy };
+        let bake = if settings.ends_by_evidence { Millis(0) } else { bake };
+        Self { bake, min_healthy, in_place, batched, batch_deadline, ..self }
     }
 
     /// Number of batches in which a wave is changed.

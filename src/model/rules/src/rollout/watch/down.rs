@@ -21,7 +21,8 @@ use super::{
     scene::{Decision, Scene},
 };
 use crate::{
-    monitoring::failure_rise::is_elevated, rollout::warm::is_warm_enough,
+    monitoring::failure_rise::is_elevated,
+    rollout::{bakes::crashing, warm::is_warm_enough},
     workload::placement::Reported,
 };
 
@@ -105,11 +106,14 @@ fn down_targets<T: ReadTables>(scene: &Scene<'_, T>) -> Result<RoaringBitmap, Ta
         return Ok(RoaringBitmap::new());
     };
 
+    // An instance in a crash loop only seems to serve between its crashes.
+    let crashing = crashing(tables, deployment, &(&changed - &observed.settled))?;
     let mut down = RoaringBitmap::new();
     for (name, _) in release.file.service.iter().filter(|(_, service)| service.speaks_http()) {
         let service = reported.service(name);
-        if has_timed_out || service.serving.is_empty() {
-            down |= service.present.targets() - service.serving.targets();
+        let serving = service.serving.targets() - &crashing;
+        if has_timed_out || serving.is_empty() {
+            down |= service.present.targets() - serving;
         }
     }
     connected_of(tables, &down)
