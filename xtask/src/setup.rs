@@ -96,6 +96,11 @@ const TEST_NEEDS: &[Need] = &[
         sign: Sign::Program("curl"),
     },
     Need {
+        package: "xfsprogs",
+        why: "makes a disk with reflinks",
+        sign: Sign::Program("mkfs.xfs"),
+    },
+    Need {
         package: "git-lfs",
         why: "fetches large files of sources",
         sign: Sign::Program("git-lfs"),
@@ -173,11 +178,6 @@ const FULL_TEST_NEEDS: &[Need] = &[
         package: "mariadb-server",
         why: "a database whose snapshots are tested",
         sign: Sign::File(&["/usr/sbin"], "mariadbd"),
-    },
-    Need {
-        package: "xfsprogs",
-        why: "makes a disk with reflinks",
-        sign: Sign::Program("mkfs.xfs"),
     },
     Need { package: "jq", why: "reads what buildah built", sign: Sign::Program("jq") },
     Need {

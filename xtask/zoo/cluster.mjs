@@ -82,7 +82,6 @@ export function observer(pipeline, id) {
 
     if (rollout.state === "rolled-back") return stopped(`rolled back${step}`);
     if (watch === "rolled-back") return stopped("rolled back by the watch");
-    if (watch === "held") return stopped("held at half by the watch");
     if (rollout.paused) return stopped(`paused${step}`);
     if (rollout.ended) {
       const deployments = await get(`/v1/deployments?pipeline=${pipeline}`);

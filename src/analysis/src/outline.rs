@@ -48,7 +48,8 @@ impl Name {
 
     /// Whether this is a key somewhere inside the value of `outer`.
     pub(crate) fn is_inside(&self, outer: &Self) -> bool {
-        let (Self::Key(path), Self::Key(outer)) = (self, outer) else { return false };
+        let Self::Key(path) = self else { return false };
+        let Self::Key(outer) = outer else { return false };
         places_above(path).any(|place| place == outer)
     }
 }

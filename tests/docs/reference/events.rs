@@ -18,8 +18,8 @@ pub fn page() -> Vec<String> {
     let lines = documented_lines(&source);
     let mut by_noun: BTreeMap<&str, Vec<Vec<String>>> = BTreeMap::new();
     for kind in EventKind::ALL {
-        let definition = format!("=> \"{kind}\",");
-        let (_, meaning) = lines.iter().find(|(line, _)| line.ends_with(&definition)).unwrap();
+        let definition = format!("=> \"{kind}\"");
+        let (_, meaning) = lines.iter().find(|(line, _)| line.contains(&definition)).unwrap();
         assert!(
             !meaning.is_empty(),
             "give `EventKind::{kind:?}` a doc comment that tells users what happened"

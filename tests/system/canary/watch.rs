@@ -117,7 +117,7 @@ mod full {
         let (dev, mut shop) = Shop::starting_with(GOOD);
         shop.wait_until_served(&dev, dev.gateway);
         (0..10).for_each(|_| drop(ask(dev.gateway, HOST, "/").unwrap()));
-        dev.wait_until("the plan has a bake", |dev| {
+        dev.wait_until("the gateway has reported them", |dev| {
             deployment(dev)["traffic"]["requests"].as_u64() >= Some(10)
         });
 

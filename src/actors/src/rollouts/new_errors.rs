@@ -102,8 +102,9 @@ impl NewErrorsTask {
             let is_first = self.searched_at.replace(Instant::now()).is_none();
             self.late.retain(|_, found_at| found_at.elapsed() < FOLLOWED_FOR);
             view.for_each(Scan::all(), |deployment: Deployment| {
-                let last = deployment.history.first().filter(|_| is_first);
-                ids.extend(last.map(|past| past.rollout));
+                if is_first {
+                    ids.extend(deployment.history.first().map(|past| past.rollout));
+                }
                 let late = observed_late(&deployment, context.node.now());
                 self.late.extend(late.map(|id| (id, Instant::now())));
             })?;

@@ -83,7 +83,9 @@ impl Search {
     fn add_directory(&mut self, top: &File, name: &str) -> io::Result<()> {
         let mut left = ENTRIES_MAX;
         let mut ahead = VecDeque::from([PathBuf::from(".")]);
-        while let Some(below) = ahead.pop_front().filter(|_| left > 0) {
+        while left > 0
+            && let Some(below) = ahead.pop_front()
+        {
             let Ok(mut entries) = open_folder(top, &below).and_then(|it| entries_of(it, left))
             else {
                 self.is_incomplete = true;

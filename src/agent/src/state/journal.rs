@@ -407,13 +407,14 @@ impl Journal {
     }
 
     /// Makes a kept instance current again, with the others that were kept with it. The current
-    /// instances of its service leave, after the confirmation that `departure_of` returns.
+    /// instances of other releases leave, after the confirmation that `departure_of` returns.
     pub fn reinstate(&mut self, id: u64, departure_of: impl Fn(&Instance) -> Departure) {
         let Some(kept) = self.instance(id).cloned() else { return };
         let current = self
             .instances
             .iter()
-            .filter(|other| other.role == Role::Current && other.service == kept.service);
+            .filter(|other| other.role == Role::Current && other.service == kept.service)
+            .filter(|other| other.release != kept.release);
         let leaving: Vec<_> = current.map(|other| (other.id, departure_of(other))).collect();
         for (id, departure) in leaving {
             self.leave(id, departure);

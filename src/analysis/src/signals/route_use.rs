@@ -37,7 +37,9 @@ impl Signal for RouteUse {
         let mut changes = Vec::new();
         for (route, usage) in &surveyed.known.0 {
             let ratio = change_of_users(usage, &surveyed.everybody).or(change_of_calls(usage));
-            if let Some(ratio) = ratio.filter(|_| !has_moved(route, usage, surveyed)) {
+            if let Some(ratio) = ratio
+                && !has_moved(route, usage, surveyed)
+            {
                 changes.push((route, ratio));
             }
         }

@@ -30,7 +30,7 @@ impl Visit<'_> {
         let shape = Route::of("GET", path);
         let ending = Ending::Status(status);
         let seen = Observation { shape, source: self.source, ..Observation::of(ending, None) };
-        let route = Some(shape).filter(|_| !path.starts_with("/new"));
+        let route = (!path.starts_with("/new")).then_some(shape);
         let familiarity = Familiarity { route, has_many_sources: true, ..Familiarity::default() };
 
         self.survey.observe(self.user, self.shares.weight, &seen, &familiarity, Some(shape));

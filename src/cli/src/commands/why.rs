@@ -128,7 +128,10 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
     );
     out.extend(rollout.health.iter().map(|now| health::warning_lines("", now)));
     for warning in traffic::warnings(rollout) {
-        out += &format!("{warning}\n");
+        // The health of the deployment repeats some warnings of its last rollout.
+        if !out.contains(&warning) {
+            out += &format!("{warning}\n");
+        }
     }
     for slow in &rollout.slowest {
         if let Some(problem) = &slow.problem {

@@ -21,7 +21,8 @@ impl NewErrors {
         let state = deployment.health.state.known();
         let is_in_trouble = matches!(state, Some(HealthState::Degraded | HealthState::Down));
         let last = deployment.history.first().map(|past| &past.rollout);
-        if let Some(id) = deployment.rollout.as_ref().or(last).filter(|_| is_in_trouble)
+        if is_in_trouble
+            && let Some(id) = deployment.rollout.as_ref().or(last)
             && let Ok(rollout) = client.send(api::get_rollout(id)).await
         {
             return Self::of(client, &rollout.view).await;

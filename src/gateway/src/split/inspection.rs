@@ -70,7 +70,8 @@ impl Inspection {
         if !is_json {
             outline.add_other_body();
         }
-        let json = Encoding::of(headers).filter(|_| is_json).map(|encoding| (encoding, Vec::new()));
+        let encoding = if is_json { Encoding::of(headers) } else { None };
+        let json = encoding.map(|encoding| (encoding, Vec::new()));
         Self { survey, ticket, outline, json }
     }
 

@@ -48,7 +48,7 @@ pub struct Health {
     #[schemars(with = "written_forms::DurationText")]
     pub timeout: Millis,
     /// Time within which the probe must pass for the first time, such as "90s" (100ms to 1h). With
-    /// the default, a first deploy gets up to 5m while it prints new output and does not listen yet.
+    /// the default, a first deploy gets up to 5m while it keeps printing and does not listen yet.
     #[schemars(with = "written_forms::DurationText")]
     pub start_timeout: Millis,
     /// How long probes must keep passing before the service is healthy, such as "10s" (0s to 1h).

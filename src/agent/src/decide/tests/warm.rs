@@ -84,6 +84,50 @@ fn switch_keeps_the_named_service_warm_and_replaces_the_worker() {
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
 
+/// The time from the assignment of `release` until its `api` serves.
+fn ms_until_switch(release: DesiredRelease) -> u64 {
+    let mut world = World::serving(1);
+    let began = world.now;
+    desire(&mut world, release);
+    loop {
+        world.reconcile();
+        world.complete_pending();
+        let at = world.reconcile();
+        if world.steps.contains(&Step::Switch) {
+            return world.now - began;
+        }
+        world.now = at.unwrap();
+    }
+}
+
+#[test]
+fn judged_instance_needs_one_second_of_probes_unless_the_file_sets_another_time() {
+    assert_eq!(ms_until_switch(release(2, false)), 10_000);
+    let mut judged = beside(release(2, false), 1);
+    assert_eq!(ms_until_switch(judged.clone()), 1000);
+    for service in judged.services.values_mut() {
+        service.settings.health.min_healthy = swell_values::units::Millis(7000);
+    }
+    assert_eq!(ms_until_switch(judged), 7000);
+}
+
+#[test]
+fn only_a_first_start_gets_more_time_for_its_progress_and_at_most_five_minutes() {
+    for (mut world, expected_ms) in [(World::new(), 300_000), (World::serving(1), 90_000)] {
+        world.broken.insert(2);
+        desire(&mut world, release(2, false));
+        world.reconcile();
+        world.complete_pending();
+        let began = world.now;
+        while !world.steps.iter().any(|step| matches!(step, Step::Fail { .. })) {
+            world.reconcile();
+            world.now += 15_000;
+            world.observed.values_mut().for_each(|observed| observed.progressed_at = world.now);
+        }
+        assert_eq!(world.now - 15_000 - began, expected_ms);
+    }
+}
+
 #[test]
 fn instance_of_another_environment_is_not_kept() {
     let mut world = World::serving(1);

@@ -442,7 +442,7 @@ names! {
     RolloutFreezeOverridden => "rollout.freeze-overridden",
     /// A person told a rollout to skip all of its remaining bakes.
     RolloutBakesSkipped => "rollout.bakes-skipped",
-    /// The length of a bake changed, because it has its evidence, or because the release ends an outage.
+    /// A bake was shortened, because it has its evidence or the release ends an outage.
     RolloutBakeChanged => "rollout.bake-changed",
     /// A bake or the wait for a wave began again, because it was disturbed from outside.
     RolloutStepRepeated => "rollout.step-repeated",

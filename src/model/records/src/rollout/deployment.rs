@@ -448,8 +448,8 @@ impl Deployment {
         self.split.as_ref()?.warm_until()
     }
 
-    /// The watch, while it may still take a step: during its rollout, while the old release is warm,
-    /// during the probation, after a rollback, and until the failures that it has found are over.
+    /// The watch, while it may still take a step: during its rollout, while the old release is
+    /// warm, during the probation, after a rollback, and until the failures that it found are over.
     pub fn open_watch(&self) -> Option<&Watch> {
         let watch = self.watch.as_deref()?;
         let is_open = match watch.phase {

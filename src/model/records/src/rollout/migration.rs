@@ -25,7 +25,10 @@ impl Migration {
             run: run.id,
             name: run.name.clone(),
             // The harm of a repeated run may have begun with its first attempt.
-            started_at: run.started_at.filter(|_| run.starts == 1).unwrap_or(run.created_at),
+            started_at: match run.started_at {
+                Some(at) if run.starts == 1 => at,
+                _ => run.created_at,
+            },
             ended_at: run.ended_at,
             effect: run.effect,
         })

@@ -183,7 +183,7 @@ pub struct Settings {
     /// Why `bake` or the number of bakes differs from the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fit: Option<BakeFit>,
-    /// Whether a bake ends as soon as it has its evidence. `bake` is then the longest that it lasts.
+    /// Whether a bake ends as soon as it has its evidence. `bake` is then its longest length.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends_by_evidence: bool,
 }

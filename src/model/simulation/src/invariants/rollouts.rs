@@ -10,7 +10,10 @@ use swell_records::{
         observation::{AssignedBy, Progress},
     },
     gate::Gate,
-    rollout::{Deployment, Purpose, Rollout, RolloutAction, RolloutCounts, RolloutState, Verdict},
+    rollout::{
+        Deployment, Purpose, Rollout, RolloutAction, RolloutCounts, RolloutState, Verdict,
+        watch::WatchStep,
+    },
 };
 use swell_rules::{
     context::Applied,
@@ -43,6 +46,14 @@ impl Checks {
             && applied.events.iter().any(|it| it.kind == EventKind::EnvironmentQuarantineCleared)
         {
             self.bad.remove(&(environment.clone(), release.clone()));
+        }
+        // The watch clears a release that it took back as a test, if the old one did no better.
+        if let Action::Rollout(RolloutAction::Watch { rollout, step, .. }) = &command.action
+            && matches!(step, WatchStep::GoForward(_))
+            && applied.events.iter().any(|it| it.kind == EventKind::EnvironmentQuarantineCleared)
+        {
+            let tested = history.rollout(*rollout);
+            self.bad.remove(&(tested.environment.clone(), tested.release.clone()));
         }
         if let Action::Environment(EnvironmentAction::CatchUp {
             name,

@@ -80,7 +80,7 @@ pub struct RecentTraffic {
     #[serde(default, skip_serializing_if = "Timeline::is_empty")]
     pub timeline: Timeline,
     /// Whether users have lately come from many addresses, and not only from a monitor.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_many_sources: bool,
 }
 

@@ -40,7 +40,10 @@ fn bakes(world: &World, release: &ReleaseId, requests: u64) -> String {
 fn small_site_bakes_as_long_as_its_traffic_can_teach_something() {
     for (targets, earlier, keys, requests, expected) in [
         (3, 0, "", 0, ""),
-        (1, 1, "", 0, "1m at 50%"),
+        (1, 1, "", 0, ""),
+        (1, 1, "", 3, ""),
+        (1, 1, "irreversible = true", 0, "1m at 50%"),
+        (1, 1, "analysis = { inconclusive = 'pause' }", 0, "1m at 50%"),
         (3, 1, "", 6, "5m at 50%"),
         (1, 1, "", 600, "5m at 5%, 5m at 50%"),
         (1, 1, "bake = '5m'", 0, "5m at 5%, 5m at 50%"),

@@ -546,7 +546,7 @@ fn first_deploy_has_time_to_deliver_to_its_whole_wave_and_a_later_one_to_a_batch
         .replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"\nmax_unavailable = 2");
     let (mut world, file) = World::with_fleet(20, &text);
     let without_delivery = Timing::of(&file, &file.deploy_to(&name(PRODUCTION))).batch_deadline;
-    for (commit, at_once) in [(1, 20), (2, 2)] {
+    for (commit, at_once, first_start_ms) in [(1, 20, 210_000), (2, 2, 0)] {
         let release = world.release(commit, &file);
         let stored: Artifact = world.get(key(artifact(commit).digest.hex().as_str()));
         // At this size, delivering the artifact takes a second for each target.
@@ -557,7 +557,7 @@ fn first_deploy_has_time_to_deliver_to_its_whole_wave_and_a_later_one_to_a_batch
         assert_eq!(targets.len(), at_once);
         assert_eq!(
             world.rollout(id).settings.batch_deadline,
-            Millis(without_delivery.0 + at_once * 1000)
+            Millis(without_delivery.0 + first_start_ms + at_once * 1000)
         );
         if commit == 1 {
             world.complete(id);

@@ -11,9 +11,9 @@ use swell_records::{
     gate::Gate,
     restore::RestoreAction,
     rollout::{
-        Healing, PauseReason, Purpose, RolloutAction, RolloutState, Verdict,
+        Healing, PauseReason, Purpose, RolloutAction, RolloutState, Split, SplitPhase, Verdict,
         finding::{FindingKind, Obstacle},
-        watch::{PROBATION_MAX, WatchStep},
+        watch::{PROBATION_MAX, WatchPhase, WatchStep},
     },
     task::TaskExit,
 };
@@ -291,6 +291,27 @@ fn migration_that_breaks_both_releases_pauses_the_rollout() {
     );
     assert!(matches!(deploy.pause_reason(), Some(PauseReason::NoWayBack(_))));
     assert_eq!(deploy.world.deployment().quarantined, []);
+}
+
+#[test]
+fn recheck_of_the_previous_version_goes_on_as_a_withdrawal() {
+    let mut deploy = completed(4, "");
+    assert_eq!(steps(&mut deploy, Fault::Release, 1), "withdraw");
+    // Version 0.2.0 had no phase, and kept half of the users on the new release.
+    let mut deployment = deploy.world.deployment();
+    deployment.watch.as_mut().unwrap().phase = WatchPhase::Watching;
+    let Some(Split { phase: SplitPhase::Suspended { trial, .. }, .. }) = &mut deployment.split
+    else {
+        panic!("{deployment:?}")
+    };
+    trial.overall.weight = swell_analysis::Weight(500_000);
+
+    let under_load = FailureRate { requests: 400, errors: 160 };
+    crate::control_plane::upgrade::rechecks::withdraw(&mut deployment, under_load);
+    deploy.world.put(&deployment);
+    assert_eq!(deploy.traffic(), "0%");
+    assert!(steps(&mut deploy, Fault::None, 1).starts_with("return"));
+    assert_eq!(deploy.traffic(), "100%");
 }
 
 #[test]

@@ -16,7 +16,7 @@
 pub mod election;
 #[cfg(test)]
 mod leftovers;
-mod rechecks;
+pub(crate) mod rechecks;
 
 use swell_records::{
     build::Runner,

@@ -61,7 +61,8 @@ pub(super) fn convert<T: Tables>(tables: &mut T) -> Result<(), TablesError> {
     Ok(())
 }
 
-fn withdraw(deployment: &mut Deployment, FailureRate { requests, errors }: FailureRate) {
+/// Turns the recheck of `deployment` into a withdrawal for the failures that started it.
+pub(crate) fn withdraw(deployment: &mut Deployment, FailureRate { requests, errors }: FailureRate) {
     let Some((split, watch)) = deployment.split.as_mut().zip(deployment.watch.as_mut()) else {
         return;
     };

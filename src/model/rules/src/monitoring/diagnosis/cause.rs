@@ -86,8 +86,8 @@ pub enum Cause {
         migration: Migration,
         snapshots: Vec<(VolumeName, u64)>,
     },
-    /// The failures began with `release`, which starts in place. Its migration or its image may have
-    /// changed the data, so the release before may not work any more.
+    /// The failures began with `release`, which starts in place. Its migration or its image may
+    /// have changed the data, so the release before may not work any more.
     DataChanged {
         rollout: RolloutId,
         release: ReleaseId,

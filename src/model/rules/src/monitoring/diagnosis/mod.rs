@@ -34,7 +34,6 @@ use swell_records::{
 use swell_values::units::{Millis, Timestamp};
 
 pub use self::cause::{AccessoryTrouble, Cause, Suspicion, WayBack};
-pub(crate) use self::of_outages::troubled_accessory;
 pub(super) use self::of_releases::is_replacing;
 use super::health::DeploymentHealth;
 

@@ -12,7 +12,7 @@ use swell_records::{
     tables::{ReadTables, TablesError, key},
 };
 use swell_values::{
-    ids::{PipelineName, TargetName},
+    ids::TargetName,
     units::{Millis, Timestamp},
 };
 
@@ -147,23 +147,6 @@ fn accessories<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Deployment>, Tab
     let mut all = accessories_of(case.tables, &case.deployment.id())?;
     all.retain(|accessory| accessory.stable.is_some());
     Ok(all)
-}
-
-/// An accessory of `owner` that does not serve, or was interrupted within `during`.
-pub(crate) fn troubled_accessory<T: ReadTables>(
-    tables: &T,
-    owner: &Deployment,
-    during: std::ops::RangeInclusive<Timestamp>,
-) -> Result<Option<PipelineName>, TablesError> {
-    for accessory in accessories_of(tables, &owner.id())? {
-        let was_interrupted = accessory.interrupted_at.is_some_and(|at| during.contains(&at));
-        if accessory.stable.is_some()
-            && (was_interrupted || outage_of(tables, &accessory)?.is_some())
-        {
-            return Ok(Some(accessory.pipeline));
-        }
-    }
-    Ok(None)
 }
 
 /// Why `accessory` does not serve. None if it does.

@@ -19,7 +19,7 @@ use crate::rollout::bakes::may_end_early;
 /// hundred requests has then shown several times by the last bake.
 const BUSY_REQUESTS_MIN: u64 = 1000;
 
-/// A shortened bake goes on for this long, so that the signals that wait for its end get their turn.
+/// A shortened bake goes on for this long, for the signals that wait for its end.
 const LAST_LOOK: Millis = Millis::from_secs(2);
 
 /// The action that shortens the current bake after `elapsed`. The caller must have found that the

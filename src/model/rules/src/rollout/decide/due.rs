@@ -32,7 +32,7 @@ pub fn next_due<T: ReadTables>(
 
 /// The elapsed times in the current stage at which the result of [`next`] can change, in order.
 pub(crate) fn turning_points(rollout: &RolloutHead) -> impl Iterator<Item = Millis> + use<> {
-    let settled = settles_until(rollout).filter(|_| rollout.state.is_forward());
+    let settled = if rollout.state.is_forward() { settles_until(rollout) } else { None };
     let mut points = [settled, end_of_stage(rollout)];
     points.sort();
     points.into_iter().flatten()

@@ -129,7 +129,9 @@ impl ProcessReadings {
             let tally = self.tallies.entry(service.clone()).or_default();
             for target in self.latest.reports.keys() {
                 let work = self.latest.processes(*target, &service).and_then(|one| one.old_work);
-                if let Some(work) = work.filter(|_| tally.before.len() < TALLIES_MAX) {
+                if let Some(work) = work
+                    && tally.before.len() < TALLIES_MAX
+                {
                     tally.before.entry(*target).or_insert(work);
                 }
             }

@@ -85,7 +85,10 @@ struct Worker<'a> {
 
 impl<'a> Worker<'a> {
     fn of(bake: &'a Bake<'a>, service: &ServiceName) -> Option<Self> {
-        let tally = bake.tally(service).filter(|_| bake.sample.workers.contains(service))?;
+        if !bake.sample.workers.contains(service) {
+            return None;
+        }
+        let tally = bake.tally(service)?;
         let processes = || of_service(&bake.latest.reports, service);
         processes().any(|one| one.new_work.is_some()).then(|| Self {
             bake,

@@ -5,7 +5,7 @@ use swell_records::{
     fleet::{connected_of, lost_of, members},
     gate::Gate,
     rollout::{
-        Deployment, RolloutHead,
+        Deployment, RolloutHead, accessories_of,
         finding::Obstacle,
         watch::{Depth, WITHDRAWALS_MAX, Watch, WatchPhase},
     },
@@ -13,12 +13,12 @@ use swell_records::{
 };
 use swell_values::{
     check::{Check, is_enforced},
-    ids::FlagName,
+    ids::{FlagName, PipelineName},
     units::{Millis, Timestamp},
 };
 
 use crate::{
-    monitoring::diagnosis::troubled_accessory,
+    monitoring::health::DeploymentHealth,
     rollout::{
         migration::may_have_changed_data,
         recall::{may_recall, to_release},
@@ -127,13 +127,26 @@ impl<T: ReadTables> Case<'_, T> {
         let since = Timestamp(self.now.0.saturating_sub(RESTART_EXPLAINS_FOR.0));
         Ok(if !precedence::allows(deployment, Activity::Withdrawal) {
             Some(Obstacle::Busy)
-        } else if let Some(accessory) = troubled_accessory(tables, deployment, since..=self.now)? {
+        } else if let Some(accessory) = self.troubled_accessory(since)? {
             Some(Obstacle::Accessory(accessory))
         } else if self.are_targets_away(since)? {
             Some(Obstacle::Machine)
         } else {
             self.likely_flag().map(|flag| Obstacle::Flag(flag.clone()))
         })
+    }
+
+    /// An accessory that does not serve, or was interrupted `since` then.
+    fn troubled_accessory(&self, since: Timestamp) -> Result<Option<PipelineName>, TablesError> {
+        for accessory in accessories_of(self.tables, &self.deployment.id())? {
+            let health = DeploymentHealth::as_shown(self.tables, &accessory)?;
+            let is_down = health.services.values().any(|service| service.serving == 0);
+            let was_down = accessory.interrupted_at.is_some_and(|at| at >= since && at <= self.now);
+            if accessory.stable.is_some() && (is_down || was_down) {
+                return Ok(Some(accessory.pipeline));
+            }
+        }
+        Ok(None)
     }
 
     /// A lost target does not count, because gateways no longer send it requests.

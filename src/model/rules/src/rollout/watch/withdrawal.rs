@@ -153,7 +153,9 @@ impl<T: ReadTables> Test<'_, T> {
     fn conclude(&self, kind: FindingKind) -> Decision {
         let names_migration = self.withdrawal.trigger.follows_migration && kind.is_explanation();
         let mut rates = self.rates();
-        if kind == FindingKind::OldIsWorse && self.scene.is_canary() {
+        // In a canary, the trigger counts the requests of the old release.
+        let compares = matches!(kind, FindingKind::OldIsWorse | FindingKind::MigrationBrokeBoth);
+        if compares && self.scene.is_canary() {
             rates.new = self.timers.whole.total(self.scene.reading).new.into();
         }
         Ok(Some(WatchStep::Return(if names_migration {
