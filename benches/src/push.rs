@@ -26,8 +26,12 @@ const ASK_EVERY: Duration = Duration::from_millis(10);
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/django/.");
 
-/// The default of `health.min_healthy`.
-const MIN_HEALTHY_MS: f64 = 10_000.0;
+/// The default of `health.min_healthy`, for a release that starts beside the old one.
+const MIN_HEALTHY_MS: f64 = 1000.0;
+
+/// A rollout's bakes follow the traffic of the minute before it.
+const TRAFFIC_SETTLES_IN: Duration = Duration::from_secs(70);
+const VISITOR_EVERY: Duration = Duration::from_secs(3);
 
 /// Lets gunicorn note when it started, and when it had loaded the application.
 const NOTE_TIMES: &str = "import os, time
@@ -61,17 +65,24 @@ struct Stage {
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[]);
     let cluster = Dev::start(setup, 1).await?;
-    let rounds = measure(setup, &cluster).await;
+    let measured = measure(setup, &cluster).await;
     cluster.process.stop().await?;
-    print(&report, &rounds?)
+    print(&report, &measured?)
 }
 
-async fn measure(setup: &Setup, cluster: &Dev) -> Result<Vec<Vec<Stage>>> {
+struct Measured {
+    rounds: Vec<Vec<Stage>>,
+    /// Milliseconds until all users have the line, with the default bakes.
+    without_visitors: f64,
+    with_visitors: f64,
+}
+
+async fn measure(setup: &Setup, cluster: &Dev) -> Result<Measured> {
     let mut repository = Repository::create(cluster).await?;
     output(Command::new("cp").args(["-r", EXAMPLE]).arg(&repository.path))?;
     let file = fs::read_to_string(repository.path.join("swell.toml"))?;
     // The bakes come after the first user.
-    repository.write("swell.toml", &(file + "bake = '0s'\n"))?;
+    repository.write("swell.toml", &format!("{file}bake = '0s'\n"))?;
     repository.write("gunicorn.conf.py", NOTE_TIMES)?;
     push_version(&mut repository, 0).await?;
 
@@ -79,7 +90,30 @@ async fn measure(setup: &Setup, cluster: &Dev) -> Result<Vec<Vec<Stage>>> {
     for version in 1..=setup.rounds(ROUNDS) {
         rounds.push(push_version(&mut repository, version).await?);
     }
-    Ok(rounds)
+
+    repository.write("swell.toml", &file)?;
+    let without_visitors = until_deployed(&mut repository, rounds.len() + 1).await?;
+    let with_visitors = tokio::select! {
+        ms = until_deployed(&mut repository, rounds.len() + 2) => ms?,
+        Err(error) = keep_visiting(cluster) => return Err(error),
+    };
+    Ok(Measured { rounds, without_visitors, with_visitors })
+}
+
+async fn until_deployed(repository: &mut Repository<'_>, version: usize) -> Result<f64> {
+    sleep(TRAFFIC_SETTLES_IN).await;
+    repository.write("shop/urls.py", &format!("VERSION = {version}\n{PAGE}"))?;
+    let pushed = repository.push().await?;
+    repository.built().await?;
+    repository.deployed().await?;
+    Ok(now()? - pushed)
+}
+
+async fn keep_visiting(cluster: &Dev) -> Result<()> {
+    loop {
+        page(cluster).await?;
+        sleep(VISITOR_EVERY).await;
+    }
 }
 
 async fn push_version(repository: &mut Repository<'_>, version: usize) -> Result<Vec<Stage>> {
@@ -93,17 +127,21 @@ async fn push_version(repository: &mut Repository<'_>, version: usize) -> Result
 }
 
 async fn first_page(cluster: &Dev, version: usize) -> Result<Value> {
-    let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
     loop {
-        let request = Request::get(format!("http://{}/", cluster.gateway));
-        let request = request.header("host", "web.shop.production").body(Empty::new())?;
-        let body = client.request(request).await?.into_body().collect().await?;
-        let page: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+        let page = page(cluster).await?;
         if page["version"] == version {
             return Ok(page);
         }
         sleep(ASK_EVERY).await;
     }
+}
+
+async fn page(cluster: &Dev) -> Result<Value> {
+    let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
+    let request = Request::get(format!("http://{}/", cluster.gateway));
+    let request = request.header("host", "web.shop.production").body(Empty::new())?;
+    let body = client.request(request).await?.into_body().collect().await?;
+    Ok(serde_json::from_slice(&body.to_bytes()).unwrap_or_default())
 }
 
 /// Divides the time from `pushed` to `served`.
@@ -135,7 +173,8 @@ fn stages(pushed: f64, build: &Value, page: &Value, served: f64) -> Result<Vec<S
     Ok(stages)
 }
 
-fn print(report: &Report, rounds: &[Vec<Stage>]) -> Result<()> {
+fn print(report: &Report, measured: &Measured) -> Result<()> {
+    let Measured { rounds, without_visitors, with_visitors } = measured;
     let totals = |counts: &dyn Fn(&Stage) -> bool| {
         let total = |round: &Vec<Stage>| round.iter().filter(|it| counts(it)).map(|it| it.ms).sum();
         rounds.iter().map(total).collect::<Vec<f64>>()
@@ -147,5 +186,13 @@ fn print(report: &Report, rounds: &[Vec<Stage>]) -> Result<()> {
     }
     report.alone("from `git push` to the first user", &totals(&|_| true), "ms", None, "")?;
     let added = totals(&|it| it.owner == Owner::Groundswell);
-    report.alone("what Groundswell adds", &added, "ms", Some(Goal::Max(2000.0)), "")
+    report.alone("what Groundswell adds", &added, "ms", Some(Goal::Max(2000.0)), "")?;
+
+    for (case, ms, goal) in [
+        ("until all users have it, without visitors", without_visitors, 15.0),
+        ("the same with 20 requests a minute", with_visitors, 60.0),
+    ] {
+        report.alone(case, &[ms / 1000.0], "s", Some(Goal::Max(goal)), "default bakes")?;
+    }
+    Ok(())
 }

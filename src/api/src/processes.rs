@@ -113,12 +113,10 @@ pub fn route_use(route: &str, percent: u32, new: &str) -> String {
 /// What to do about a rollout that is paused for `evidence`.
 pub fn hint(evidence: &ProcessEvidence, rollout: &RolloutHead) -> String {
     format!(
-        "check service {} with `swell logs {} --env {}`; `swell abort {id}` ends the rollout, \
-         and `swell promote {id}` accepts the release",
+        "check service {} with `swell logs {} --env {}`",
         evidence.service,
         rollout.pipeline,
-        rollout.environment,
-        id = rollout.id
+        rollout.environment
     )
 }
 

@@ -20,6 +20,13 @@ fn wait_for_watch(client: &Client, state: &str) {
     });
 }
 
+/// Waits until the site no longer counts as one without visitors.
+fn wait_for_requests(client: &Client) {
+    client.wait_until("the gateway has reported requests", |client| {
+        deployment(client)["traffic"]["requests"].as_u64() >= Some(10)
+    });
+}
+
 const BROKEN: Behavior = Behavior { failing: 1.0, ..GOOD };
 
 fn in_place(file: String) -> String {
@@ -91,6 +98,7 @@ fn fix_for_an_outage_reaches_all_users_without_the_default_bakes() {
     require_root();
     let (dev, mut shop) = Shop::starting_with(Behavior { failing: 1.0, delay_ms: 0, ..GOOD });
     let users = users(dev.gateway);
+    wait_for_requests(&dev);
     assert_eq!(shop.deploy(&dev, GOOD, "")["state"], "deployed");
     assert_all_get(&dev, &users, "shop 2");
     let why = dev.ok(&["why", "r2"]);
@@ -117,9 +125,7 @@ mod full {
         let (dev, mut shop) = Shop::starting_with(GOOD);
         shop.wait_until_served(&dev, dev.gateway);
         (0..10).for_each(|_| drop(ask(dev.gateway, HOST, "/").unwrap()));
-        dev.wait_until("the gateway has reported them", |dev| {
-            deployment(dev)["traffic"]["requests"].as_u64() >= Some(10)
-        });
+        wait_for_requests(&dev);
 
         let bakes = bakes_ms(&shop.deploy(&dev, GOOD, ""));
         assert!(matches!(bakes[..], [30_000..60_000]), "{bakes:?}");
@@ -200,7 +206,7 @@ mod full {
         dev.wait_until("it is deployed again", |dev| {
             dev.try_get("/v1/rollouts/r4").is_some_and(|again| again["state"] == "deployed")
         });
-        wait_for_watch(&dev, "alerted");
+        wait_for_watch(&dev, "not-at-fault");
         assert_eq!(deployment(&dev)["stable"], "shop@2");
         users.stop();
     }

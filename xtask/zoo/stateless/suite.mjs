@@ -41,7 +41,8 @@ async function follow(trial, id, users) {
   if (seen.isStopped) return seen;
 
   await trial.afterward?.({ users, swell });
-  await poll(trial.isBad ? AFTER_SECONDS.bad : AFTER_SECONDS.good, observe, (seen) => isCaught(trial, seen));
+  const seconds = trial.afterSeconds ?? (trial.isBad ? AFTER_SECONDS.bad : AFTER_SECONDS.good);
+  await poll(seconds, observe, (seen) => isCaught(trial, seen));
   return poll(ROLLOUT_SECONDS_MAX, observe, (seen) => !seen.isComparing);
 }
 

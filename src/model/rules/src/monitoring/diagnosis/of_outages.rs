@@ -13,7 +13,7 @@ use swell_records::{
 };
 use swell_values::{
     ids::TargetName,
-    units::{Millis, Timestamp},
+    units::Millis,
 };
 
 use super::{AccessoryTrouble, Case, Cause};

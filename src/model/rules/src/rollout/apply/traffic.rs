@@ -63,7 +63,8 @@ pub(super) fn start<T: Tables>(
         watch_rollback(deployment, rollout);
     } else {
         deployment.recall = None;
-        deployment.watch = watch_of_deploy(rollout, recent, context.at).map(Box::new);
+        let earlier = deployment.watch.take();
+        deployment.watch = watch_of_deploy(rollout, earlier, recent, context.at).map(Box::new);
     }
 
     if rollout.settings.unsplit.is_some() {
@@ -91,6 +92,7 @@ pub(super) fn start<T: Tables>(
 /// The watch over a deploy that begins `now`. None if there are no requests or no earlier release.
 fn watch_of_deploy(
     rollout: &RolloutHead,
+    earlier: Option<Box<Watch>>,
     recent: Option<LastMinute>,
     now: Timestamp,
 ) -> Option<Watch> {
@@ -111,9 +113,14 @@ fn watch_of_deploy(
     if rollout.settings.fit == Some(BakeFit::Outage) {
         watch.old_is_worse = Some(Rates { old: watch.usual, ..Rates::default() });
     }
-    // The release has had its test, so that users cannot swing back and forth.
+    // The release has had its test, so that users cannot swing back and forth. The outage that
+    // cleared it goes on, and is not what is usual.
     if matches!(rollout.start_reason, StartReason::Cleared(_)) {
         watch.withdrawals = WITHDRAWALS_MAX;
+        if let Some(earlier) = earlier {
+            watch.usual = earlier.usual;
+            watch.finding = earlier.finding;
+        }
     }
     Some(watch)
 }

@@ -123,7 +123,7 @@ impl<T: ReadTables> Case<'_, T> {
 
     /// Something other than the release that is known to make requests fail now.
     pub fn other_cause(&self) -> Answer {
-        let Self { tables, deployment, .. } = *self;
+        let deployment = self.deployment;
         let since = Timestamp(self.now.0.saturating_sub(RESTART_EXPLAINS_FOR.0));
         Ok(if !precedence::allows(deployment, Activity::Withdrawal) {
             Some(Obstacle::Busy)
