@@ -15,6 +15,7 @@
 //! - `signal`, `signals`: the ways to compare two releases, behind one interface
 //! - `sequential`, `plain`, `wide`, `warm_up`, `statistics`: the tests that signals share
 //! - `fuse`, `failing`: simple rules that need no judge
+//! - `coverage`: whether two releases were asked for the same things
 //! - `flood`: whether one address makes most of the load
 //! - `detectable`: how small a regression the judge can detect with a given amount of traffic
 //! - `kayenta`: comparing two series of a metric
@@ -22,6 +23,7 @@
 mod bounded;
 mod carried;
 mod concern;
+mod coverage;
 mod detectable;
 mod ending;
 mod failing;
@@ -54,6 +56,7 @@ mod wide;
 
 pub use carried::Carried;
 pub use concern::{Concern, Count, Details, RouteFigures, Severity, Symptom};
+pub use coverage::Coverage;
 pub use detectable::detectable_error_rate;
 pub use ending::{Class, Ending};
 pub use failing::{health_figures, is_failing};

@@ -114,9 +114,7 @@ pub fn route_use(route: &str, percent: u32, new: &str) -> String {
 pub fn hint(evidence: &ProcessEvidence, rollout: &RolloutHead) -> String {
     format!(
         "check service {} with `swell logs {} --env {}`",
-        evidence.service,
-        rollout.pipeline,
-        rollout.environment
+        evidence.service, rollout.pipeline, rollout.environment
     )
 }
 

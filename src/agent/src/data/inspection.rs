@@ -1,6 +1,7 @@
 //! Takes the fingerprint of a volume that is in use, without pausing its service. Blocking.
 
 use std::{
+    cell::Cell,
     collections::VecDeque,
     fs::File,
     io,
@@ -56,7 +57,7 @@ pub(super) fn fingerprint(site: &Site) -> Result<Fingerprint, DataError> {
 
 /// The fingerprint of directories with SQLite databases and plain files.
 fn of_files(directories: &Directories) -> io::Result<Fingerprint> {
-    let mut search = Search::default();
+    let mut search = Search { allowance: Cell::new(sqlite::READ_BYTES_MAX), ..Search::default() };
     for directory in directories.iter() {
         search.add_directory(&open_top(&directory.real)?, &directory.name)?;
     }
@@ -77,6 +78,8 @@ struct Search {
     contents: Vec<String>,
     /// Whether `contents` leaves something out.
     is_incomplete: bool,
+    /// The bytes that may still be read from SQLite files.
+    allowance: Cell<usize>,
 }
 
 impl Search {
@@ -132,7 +135,7 @@ impl Search {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             wal => Some(wal?),
         };
-        let Fingerprint { schema, applied, contents } = Database::open(file, wal)?.fingerprint()?;
+        let Fingerprint { schema, applied, contents } = Database::open(file, wal, &self.allowance)?.fingerprint()?;
         let line = |digest: Digest| format!("{name} {digest}");
         self.schemas.extend(schema.map(line));
         self.applied.extend(applied.map(line));

@@ -18,8 +18,12 @@ use swell_records::data::Fingerprint;
 use swell_values::digest::Digest;
 
 const MAGIC: &[u8; 16] = b"SQLite format 3\0";
-/// The most bytes of pages that are read from one database.
-const READ_BYTES_MAX: usize = 16 << 20;
+/// The most bytes of pages and rows that are read from all databases of a volume.
+pub(super) const READ_BYTES_MAX: usize = 32 << 20;
+/// What a row costs at least, of those bytes.
+const ROW_BYTES_MIN: usize = 128;
+/// The rows of a larger file are not read.
+const SMALL_FILE_BYTES: u64 = 4 << 20;
 /// The most frames in a write-ahead log (WAL). SQLite usually empties it at a thousand.
 const FRAMES_MAX: u64 = 200_000;
 
@@ -40,14 +44,14 @@ pub(super) fn is_database(file: &File) -> bool {
 }
 
 /// An open database.
-pub(super) struct Database {
+pub(super) struct Database<'a> {
     file: File,
     wal: Option<Wal>,
     page_bytes: usize,
     /// The bytes of a page without the reserve at its end.
     usable_bytes: usize,
     /// The bytes that may still be read.
-    allowance: Cell<usize>,
+    allowance: &'a Cell<usize>,
 }
 
 /// A row of the table that lists all tables, indexes, views and triggers.
@@ -59,9 +63,10 @@ struct SchemaRow {
     sql: Vec<u8>,
 }
 
-impl Database {
-    /// Opens the database in `file`, whose newest pages may be in `wal`.
-    pub fn open(file: File, wal: Option<File>) -> io::Result<Self> {
+impl<'a> Database<'a> {
+    /// Opens the database in `file`, whose newest pages may be in `wal`. Reading it uses up
+    /// the `allowance`.
+    pub fn open(file: File, wal: Option<File>, allowance: &'a Cell<usize>) -> io::Result<Self> {
         let mut header = [0; HEADER_BYTES];
         file.read_exact_at(&mut header, 0)?;
         let page_bytes = match number(&header, 16, 2)? {
@@ -70,8 +75,13 @@ impl Database {
             _ => return Err(malformed()),
         };
         let usable_bytes = page_bytes - number(&header, 20, 1)?;
-        let wal = wal.map(|wal| Wal::open(wal, page_bytes)).transpose()?;
-        Ok(Self { file, wal, page_bytes, usable_bytes, allowance: Cell::new(READ_BYTES_MAX) })
+        let mut database = Self { file, wal: None, page_bytes, usable_bytes, allowance };
+        if let Some(wal) = wal {
+            let frames = wal.metadata()?.len() as usize / page_bytes;
+            database.spend(frames.saturating_mul(ROW_BYTES_MIN))?;
+            database.wal = Some(Wal::open(wal, page_bytes)?);
+        }
+        Ok(database)
     }
 
     /// Has `contents` only if all rows fit into the allowance.
@@ -91,7 +101,7 @@ impl Database {
         let has_list = user_version != 0 || !lists.is_empty();
         let applied = extend(self.digest_of(lists)?, &user_version.to_be_bytes());
 
-        let is_small = self.file.metadata()?.len() <= READ_BYTES_MAX as u64;
+        let is_small = self.file.metadata()?.len() <= SMALL_FILE_BYTES;
         let contents = if is_small { self.digest_of(tables()).ok() } else { None };
         Ok(Fingerprint { schema: Some(schema), applied: has_list.then_some(applied), contents })
     }
@@ -151,8 +161,8 @@ impl Database {
         let length = varint(page, &mut at)?;
         let id = if kind == TABLE_LEAF { varint(page, &mut at)? } else { 0 };
         let local = self.local_bytes(length, kind);
-        // The cells of a forged page could all be the same bytes.
-        self.spend(local + 1)?;
+        // The cells of a forged page could all be the same bytes, and even an empty one is hashed.
+        self.spend(local.max(ROW_BYTES_MIN))?;
         let mut record = slice(page, at, local)?.to_vec();
 
         let mut next = if local < length { number(page, at + local, 4)? } else { 0 };

@@ -62,7 +62,9 @@ pub(super) fn words(remedy: &Remedy) -> Words {
         }
         Remedy::Abort(rollout) => run("stop the rollout", format!("abort {rollout}")),
         Remedy::Resume(rollout) => run("continue", format!("resume {rollout}")),
-        Remedy::Promote { rollout, force: false } => run("accept this step", format!("promote {rollout}")),
+        Remedy::Promote { rollout, force: false } => {
+            run("accept this step", format!("promote {rollout}"))
+        }
         Remedy::Promote { rollout, force: true } => {
             run("continue anyway", format!("promote {rollout} --force --why TEXT"))
         }

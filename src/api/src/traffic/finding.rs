@@ -34,6 +34,10 @@ pub fn sentence(finding: &Finding, Compared { new, old, .. }: &Compared) -> Stri
             "failures ended without {new}, and came back with it: {with_new} with it, and \
              {with_old} without it"
         ),
+        FindingKind::CalleeFailuresReturned => format!(
+            "the services that {new} calls failed each time that it had users: of their requests, \
+             {with_new} with it, and {with_old} without it"
+        ),
         FindingKind::JumpedAtSwitch => {
             format!("failures jumped with {new}: {with_new}, and {with_old} before it")
         }
@@ -42,7 +46,7 @@ pub fn sentence(finding: &Finding, Compared { new, old, .. }: &Compared) -> Stri
              without it"
         ),
         FindingKind::TooFewRequests => {
-            format!("{new} was withdrawn, but too few requests came to learn from that")
+            format!("{new} was withdrawn, but too few of the failing requests came again to learn from that")
         }
         FindingKind::MigrationBlocks => {
             format!("while {migration} ran, requests failed or hung: {with_old}")
@@ -131,7 +135,7 @@ pub fn of_event(event: &Event) -> Option<String> {
         "accessory" if event.data.contains_key(&DataKey::Failed) => {
             format!("{} is down, or has just restarted", data(DataKey::Service))
         }
-        "jumped-at-switch" | "failures-returned" => {
+        "jumped-at-switch" | "failures-returned" | "callee-failures-returned" => {
             format!("{}: {failed} failed", cause_of(data(DataKey::Reason)))
         }
         _ => return None,
@@ -143,6 +147,7 @@ pub fn cause_of(name: &str) -> &str {
     match name {
         "failures-ended" => "the failures ended; it is rolled back if they come back with it",
         "failures-returned" => "failures ended without it, and came back with it",
+        "callee-failures-returned" => "the services that it calls failed whenever it had users",
         "jumped-at-switch" => "failures jumped at the switch",
         "elsewhere" | "old-is-no-better" => {
             "the failures went on without it, so look for an outage or a surge"

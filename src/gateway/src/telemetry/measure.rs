@@ -12,7 +12,7 @@ use std::{
 use parking_lot::Mutex;
 
 use swell_analysis::{
-    Class, Ending, Familiarity, Observation, Profile, Quota, Recent, Route, Source, Sources, Totals,
+    Class, Coverage, Ending, Familiarity, Observation, Profile, Quota, Recent, Route, Source, Sources, Totals,
 };
 use swell_system::clock::unix_ms;
 use swell_values::{ids::ReleaseId, service::ServiceKey, units::Millis};
@@ -52,6 +52,7 @@ pub struct ReleaseMeter(Mutex<Counted>);
 struct Counted {
     total: Counts,
     recent: Recent,
+    coverage: Coverage,
     /// Users' exchanges since the last period of the history ended.
     period: Totals,
     /// Users' exchanges since the gateway started, by class.
@@ -92,6 +93,10 @@ impl ReleaseMeter {
         counted.outcomes[class as usize] += 1;
         counted.period.count(seen, class);
         counted.recent.record(second, seen, &familiarity);
+        if !familiarity.is_stray {
+            let route = familiarity.route.unwrap_or(seen.shape);
+            counted.coverage.record(second, &route, class == Class::Failed);
+        }
         familiarity
     }
 
@@ -176,16 +181,27 @@ impl ReleaseMeter {
         self.0.lock().recent.totals(unix_second(), window.0 / 1000)
     }
 
-    /// What the servers are told of the last minute. None without requests.
-    fn report(&self, service: &ServiceKey, release: Option<&ReleaseId>) -> Option<RecentTraffic> {
+    /// What the servers are told of the last minute. None without requests. `other` is the meter of
+    /// the release that this one is compared with.
+    fn report(
+        &self,
+        service: &ServiceKey,
+        release: Option<&ReleaseId>,
+        other: Option<&Self>,
+    ) -> Option<RecentTraffic> {
         let totals = self.recent(RECENT_WINDOW);
+        if totals == Totals::default() {
+            return None;
+        }
+        let other = other.map(|other| other.0.lock().coverage.clone());
         let counted = self.0.lock();
-        (totals != Totals::default()).then(|| RecentTraffic {
+        Some(RecentTraffic {
             service: service.clone(),
             release: release.cloned(),
             totals,
             timeline: counted.recent.timeline(unix_second()),
-            has_many_sources: counted.profile.has_many_sources(),
+            has_users: counted.profile.has_many_sources() && counted.coverage.is_varied(),
+            serves_what_failed: other.and_then(|other| counted.coverage.serves_what_failed(&other)),
         })
     }
 
@@ -194,10 +210,23 @@ impl ReleaseMeter {
     }
 }
 
+type ReleaseMeters = BTreeMap<(ServiceKey, ReleaseId), Arc<ReleaseMeter>>;
+
+/// The meter of the most recently used other release of the service in `key`.
+fn latest_other<'m>(
+    meters: &'m ReleaseMeters,
+    key: &(ServiceKey, ReleaseId),
+) -> Option<&'m ReleaseMeter> {
+    let older = meters.range(..key).rev().take_while(|(other, _)| other.0 == key.0);
+    let newer = meters.range(key..).take_while(|(other, _)| other.0 == key.0);
+    let others = older.chain(newer).filter(|(other, _)| *other != key);
+    others.map(|(_, meter)| &**meter).max_by_key(|meter| meter.0.lock().latest)
+}
+
 /// All counts of one gateway.
 #[derive(Debug, Default)]
 pub struct Meters {
-    releases: Mutex<BTreeMap<(ServiceKey, ReleaseId), Arc<ReleaseMeter>>>,
+    releases: Mutex<ReleaseMeters>,
     /// Users' requests for which a service had no instance.
     unserved: Mutex<BTreeMap<ServiceKey, ReleaseMeter>>,
     refused: Mutex<BTreeMap<u16, u64>>,
@@ -223,10 +252,8 @@ impl Meters {
             return Arc::clone(meter);
         }
 
-        let older = releases.range(..&key).rev().take_while(|((other, _), _)| other == service);
-        let newer = releases.range(&key..).take_while(|((other, _), _)| other == service);
-        let latest = older.chain(newer).max_by_key(|(_, meter)| meter.0.lock().latest);
-        let profile = latest.map(|(_, meter)| meter.0.lock().profile.clone()).unwrap_or_default();
+        let latest = latest_other(&releases, &key);
+        let profile = latest.map(|meter| meter.0.lock().profile.clone()).unwrap_or_default();
 
         let meter = Arc::new(ReleaseMeter(Mutex::new(Counted { profile, ..Counted::default() })));
         releases.insert(key, Arc::clone(&meter));
@@ -262,11 +289,13 @@ impl Meters {
     /// The users' requests within [`RECENT_WINDOW`].
     pub fn recent(&self) -> Vec<RecentTraffic> {
         let mut recent = Vec::new();
-        for ((service, release), meter) in self.releases.lock().iter() {
-            recent.extend(meter.report(service, Some(release)));
+        let releases = self.releases.lock();
+        for (key @ (service, release), meter) in releases.iter() {
+            recent.extend(meter.report(service, Some(release), latest_other(&releases, key)));
         }
+        drop(releases);
         for (service, meter) in self.unserved.lock().iter() {
-            recent.extend(meter.report(service, None));
+            recent.extend(meter.report(service, None, None));
         }
         recent
     }

@@ -249,7 +249,8 @@ mod tests {
         let service = report("web", 2).service;
         let of = |number| RecentTraffic {
             timeline: Default::default(),
-            has_many_sources: false,
+            has_users: false,
+serves_what_failed: None,
             service: service.clone(),
             release: format!("shop@{number}").parse().ok(),
             totals: Default::default(),

@@ -1,8 +1,9 @@
 //! Prepares a running server for a migration, and takes the fingerprint of its databases.
 //!
-//! The statements run as a superuser, so they read only system columns of the application's tables,
-//! and so call no function that the application could have defined. A row's `xmin` changes whenever
-//! the row is written.
+//! The statements run as a superuser, so they must call no function that the application could have
+//! defined. Even planning a query on one of its tables does that, for an index with an expression.
+//! So only catalogs are queried, and its tables are read with `COPY`, which needs no plan. A row's
+//! `xmin` changes whenever the row is written.
 
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use swell_values::digest::Digest;
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The most databases of one server that are compared.
 const DATABASES_MAX: usize = 16;
+/// The most rows in the lists of applied steps of one database.
+const STEPS_MAX: usize = 50_000;
 /// Objects with a lower id are part of PostgreSQL itself.
 const FIRST_USER_ID: u32 = 16384;
 /// The catalogs of the parts of a schema other than tables, indexes and their columns.
@@ -60,9 +63,8 @@ pub(super) fn fingerprint(server: &Server) -> Result<Fingerprint, DataError> {
     for id in ids.split_whitespace() {
         enter(&mut session, number(id)?)?;
         let [schema] = session.ask(&schema_query())?;
-        let [steps] = session.ask(&steps_query())?;
         schemas += &schema;
-        applied += &steps;
+        applied += &applied_steps(&mut session)?;
     }
     // Only a transaction that writes gets an id.
     let [next_id] = session.ask_last("SELECT pg_snapshot_xmax(pg_current_snapshot())")?;
@@ -72,9 +74,10 @@ pub(super) fn fingerprint(server: &Server) -> Result<Fingerprint, DataError> {
 }
 
 /// Moves `session` to the database `id`. Its name stays in a variable of `psql`, which quotes it.
+/// Fails for a name that `psql` would take for a connection string.
 fn enter(session: &mut Session, id: u32) -> Result<(), DataError> {
     let [_] = session.ask(&format!(
-        "SELECT datname AS name FROM pg_database WHERE oid = {id} \\gset
+        "SELECT datname AS name FROM pg_database WHERE oid = {id} AND datname !~ '[=:]' \\gset
         \\connect :\"name\"
         SET search_path = pg_catalog; SET lock_timeout = '3s'; SELECT 1"
     ))?;
@@ -101,21 +104,19 @@ fn schema_query() -> String {
     )
 }
 
-/// Prints a digest of the lists of applied steps, or an empty line if the database has none. The
-/// query writes another one, which `\gexec` runs.
-fn steps_query() -> String {
-    format!(
-        "SELECT format(
-            $$SELECT encode(sha256(textsend(nullif(array_to_string(ARRAY[%s]::text[], ','), ''))),
-                'hex')$$,
-            string_agg(format(
-                $$(SELECT concat_ws(' ', count(*), sum(xmin::text::bigint)) FROM ONLY %s)$$,
-                oid::regclass
-            ), ',' ORDER BY oid)
-        )
-        FROM pg_class
-        WHERE relkind = 'r' AND relpersistence <> 't' AND lower(relname) IN ('{}') \\gexec
-        ",
+/// The rows of the lists of applied steps, as sorted digests. Empty if the database has no list.
+fn applied_steps(session: &mut Session) -> Result<String, DataError> {
+    let lists = format!(
+        "FROM pg_class WHERE relkind = 'r' AND relpersistence <> 't' AND lower(relname) IN ('{}')",
         LISTS_OF_STEPS.join("', '")
-    )
+    );
+    // Each list begins with a line of its own, so that an empty one counts too.
+    let copy = format!(
+        "SELECT 'SELECT ' || oid, format('COPY %s TO STDOUT', oid::regclass) {lists} \\gexec"
+    );
+
+    let mut rows = Vec::new();
+    session.for_each_line(&copy, STEPS_MAX, |line| rows.push(Digest::of(line.as_bytes()).hex()))?;
+    rows.sort();
+    Ok(rows.iter().map(|row| row.as_str()).collect())
 }

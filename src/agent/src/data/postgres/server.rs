@@ -119,6 +119,25 @@ impl Session {
         values.try_into().map_err(|_| unexpected())
     }
 
+    /// Runs `script`, and visits the lines that it prints. Fails if there are more than `most`.
+    pub fn for_each_line(
+        &mut self,
+        script: &str,
+        most: usize,
+        mut visit: impl FnMut(&str),
+    ) -> Result<(), DataError> {
+        // `COPY` escapes backslashes, so no row looks like this.
+        const END: &str = r"\end";
+        self.0.feed(format!("{script}\n\\echo '\\{END}'\n").as_bytes())?;
+        for _ in 0..=most {
+            match self.0.line()?.as_str() {
+                END => return Ok(()),
+                line => visit(line),
+            }
+        }
+        Err(DataError::other("psql printed too many rows"))
+    }
+
     /// Like [`Self::ask`], and then disconnects, so that the server logs no broken connection.
     pub fn ask_last<const N: usize>(mut self, sql: &str) -> Result<[String; N], DataError> {
         let values = self.ask(sql)?;

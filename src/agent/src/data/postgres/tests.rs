@@ -459,6 +459,24 @@ fn rows_of_users_steps_and_schemas_each_change_their_own_part_of_the_fingerprint
 }
 
 #[test]
+fn fingerprint_runs_no_function_of_the_application() {
+    let volume = Volume::running();
+    volume.sql(
+        "CREATE FUNCTION trap() RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+            IF current_setting('lock_timeout') = '3s' THEN RAISE 'called by the agent'; END IF;
+            RETURN true;
+        END $$;
+        CREATE TABLE schema_migrations AS SELECT '\\end' AS version;
+        CREATE INDEX ON schema_migrations (version) WHERE trap()",
+    );
+    let fingerprint = || migrations::fingerprint(&volume.connect().unwrap());
+    assert!(fingerprint().unwrap().applied.is_some());
+
+    volume.sql(r#"CREATE DATABASE "dbname=postgres""#);
+    assert!(fingerprint().is_err());
+}
+
+#[test]
 fn killed_client_releases_its_lock_in_the_middle_of_a_statement() {
     let volume = Volume::running();
     volume.sql("CREATE TABLE orders (id int)");

@@ -46,11 +46,13 @@ pub enum FindingKind {
     FailuresEnded,
     /// They ended without the new release, and came back with it.
     FailuresReturned,
+    /// The same, for the failures of the services that the deployment calls.
+    CalleeFailuresReturned,
     /// They jumped with a release that cannot run beside the old one.
     JumpedAtSwitch,
     /// They went on without the new release.
     Elsewhere,
-    /// A withdrawal had too few requests to tell.
+    /// The old release got too few of the requests that had failed.
     TooFewRequests,
     /// Requests fail or hang while the migration runs.
     MigrationBlocks,

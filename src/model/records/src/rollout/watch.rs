@@ -161,6 +161,14 @@ pub enum Symptom {
 }
 
 impl Symptom {
+    /// The finding that it ended without the new release, and came back with it.
+    pub const fn conviction(self) -> FindingKind {
+        match self {
+            Self::CalleeFailures => FindingKind::CalleeFailuresReturned,
+            Self::Failures | Self::Latency { .. } => FindingKind::FailuresReturned,
+        }
+    }
+
     /// The stable name.
     pub const fn name(self) -> &'static str {
         match self {
@@ -189,6 +197,8 @@ pub enum WatchStep {
     Return(Finding),
     /// Records a conclusion, and tells people.
     Note(Finding),
+    /// Forgets that the old release did worse, because the new one now fails more than that.
+    Reconsider,
     /// Records that failures are at their usual rate again.
     Recover,
     RollBack(Evidence),

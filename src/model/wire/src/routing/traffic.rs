@@ -79,9 +79,13 @@ pub struct RecentTraffic {
     /// The same requests by time. Gateways of version 0.2.0 send none.
     #[serde(default, skip_serializing_if = "Timeline::is_empty")]
     pub timeline: Timeline,
-    /// Whether users have lately come from many addresses, and not only from a monitor.
+    /// Whether many addresses have lately been served several pages, and not only a monitor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_many_sources: bool,
+    pub has_users: bool,
+    /// Whether this release has served the pages that lately failed, here or on another release.
+    /// None without such failures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serves_what_failed: Option<bool>,
 }
 
 /// The requests of one release at several gateways, within [`RECENT_WINDOW`].
@@ -89,15 +93,18 @@ pub struct RecentTraffic {
 pub struct ReleaseTraffic {
     pub totals: Totals,
     pub timeline: Timeline,
-    /// See [`RecentTraffic::has_many_sources`].
-    pub has_many_sources: bool,
+    /// See [`RecentTraffic::has_users`].
+    pub has_users: bool,
+    /// See [`RecentTraffic::serves_what_failed`]. True if any gateway says so of any service.
+    pub serves_what_failed: Option<bool>,
 }
 
 impl ReleaseTraffic {
     fn add(&mut self, other: &Self) {
         self.totals.add(&other.totals);
         self.timeline.add(&other.timeline);
-        self.has_many_sources |= other.has_many_sources;
+        self.has_users |= other.has_users;
+        self.serves_what_failed = self.serves_what_failed.max(other.serves_what_failed);
     }
 }
 
@@ -206,11 +213,11 @@ impl RecentTotals {
             .0
             .entry((recent.service.pipeline.clone(), recent.service.environment.clone()))
             .or_default();
-        let RecentTraffic { totals, mut timeline, has_many_sources, .. } = recent.clone();
+        let RecentTraffic { totals, mut timeline, has_users, serves_what_failed, .. } = recent.clone();
         if timeline.is_empty() {
             timeline = Timeline::undated((&totals).into());
         }
-        let traffic = ReleaseTraffic { totals, timeline, has_many_sources };
+        let traffic = ReleaseTraffic { totals, timeline, has_users, serves_what_failed };
         releases.entry(recent.release.clone()).or_default().add(&traffic);
     }
 

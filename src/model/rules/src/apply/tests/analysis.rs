@@ -548,7 +548,8 @@ fn minute(release: &ReleaseId, errors: u64) -> RecentTotals {
     (0..1000).for_each(|request| totals.record(if request < errors { FAILED } else { GOOD }));
     recent.add(&RecentTraffic {
         timeline: Default::default(),
-        has_many_sources: false,
+        has_users: false,
+serves_what_failed: None,
         service: "shop/production/web".parse().unwrap(),
         release: Some(release.clone()),
         totals,
@@ -638,7 +639,8 @@ fn minute_without_instances() -> RecentTotals {
     let mut recent = RecentTotals::default();
     recent.add(&RecentTraffic {
         timeline: Default::default(),
-        has_many_sources: false,
+        has_users: false,
+serves_what_failed: None,
         service: "shop/production/web".parse().unwrap(),
         release: None,
         totals,

@@ -12,7 +12,7 @@ use swell_records::{
     restore::RestoreAction,
     rollout::{
         Healing, PauseReason, Purpose, RolloutAction, RolloutState, Split, SplitPhase, Verdict,
-        finding::{FindingKind, Obstacle},
+        finding::{FindingKind, Obstacle, Rates},
         watch::{PROBATION_MAX, WatchPhase, WatchStep},
     },
     task::TaskExit,
@@ -315,6 +315,34 @@ fn recheck_of_the_previous_version_goes_on_as_a_withdrawal() {
 }
 
 #[test]
+fn page_that_only_one_release_was_asked_for_convicts_neither() {
+    let at_new = Fault::Crawler { is_at_new: true };
+    let mut deploy = completed(4, "");
+    let twice = "withdraw return(too-few-requests) ".repeat(2);
+    assert_eq!(all_steps(&mut deploy, at_new), twice + "withdrawals-used");
+
+    let mut deploy = in_place();
+    deploy.world.complete(deploy.id);
+    assert_eq!(steps(&mut deploy, at_new, 2), "goback goforward");
+    assert_eq!(deploy.world.deployment().quarantined, []);
+
+    let mut deploy = migrated(&text(""));
+    assert_eq!(all_steps(&mut deploy, Fault::Crawler { is_at_new: false }), "migration-broke-old");
+}
+
+#[test]
+fn old_release_that_did_worse_is_tried_again_once_the_new_one_fails_more() {
+    let mut deploy = completed(4, "");
+    let mut deployment = deploy.world.deployment();
+    let old = FailureRate { requests: 100, errors: 20 };
+    deployment.watch.as_mut().unwrap().old_is_worse = Some(Rates { old, ..Rates::default() });
+    deploy.world.put(&deployment);
+
+    assert_eq!(all_steps(&mut deploy, Fault::Percent { old: 20, new: 20 }), "old-did-worse");
+    assert_eq!(steps(&mut deploy, Fault::Release, 5), format!("reconsider {CONVICTION}"));
+}
+
+#[test]
 fn release_that_floods_after_a_harmless_migration_is_still_rolled_back() {
     let mut deploy = migrated(&text(""));
     let expected = format!("migration-broke-old {CONVICTION}");
@@ -373,7 +401,8 @@ fn release_in_place_goes_forward_again_if_that_is_no_better_and_then_stays() {
 
     deploy.id = deploy.world.deployment().next.unwrap();
     assert_eq!(deploy.world.drive(deploy.id), "deployed");
-    assert_eq!(all_steps(&mut deploy, Fault::Outage), "withdrawals-used");
+    assert_eq!(all_steps(&mut deploy, Fault::Outage), "");
+    assert_eq!(finding(&deploy), FindingKind::Elsewhere);
     assert_eq!(deploy.world.deployment().stable, Some(deploy.new));
 }
 

@@ -11,10 +11,7 @@ use swell_records::{
     rollout::{Deployment, TargetSample, accessories_of},
     tables::{ReadTables, TablesError, key},
 };
-use swell_values::{
-    ids::TargetName,
-    units::Millis,
-};
+use swell_values::{ids::TargetName, units::Millis};
 
 use super::{AccessoryTrouble, Case, Cause};
 use crate::{

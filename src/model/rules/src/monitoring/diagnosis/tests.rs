@@ -60,7 +60,8 @@ fn measure(world: &mut World, seconds: u64, errors: u64) {
     let release = Some(name("shop@2"));
     recent.add(&RecentTraffic {
         timeline: Default::default(),
-        has_many_sources: false,
+        has_users: false,
+serves_what_failed: None,
         service: name("shop/production/web"),
         release,
         totals,

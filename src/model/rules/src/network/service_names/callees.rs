@@ -13,8 +13,9 @@ use swell_values::ids::{DeploymentId, EnvironmentName, PipelineName, ReleaseId};
 /// The most callees that are considered.
 const CALLEES_MAX: usize = 20;
 
-/// The deployments of `environment` that list the pipeline of `release` in `callers`, and those of
-/// its own team whose hosts are in its variables.
+/// The deployments of `environment` that list the pipeline of `release` in `callers`, or whose
+/// hosts are in its variables. For a deployment of another team it takes both. Otherwise that team
+/// could make itself a callee and fail on purpose, or a caller could learn of its failures.
 pub fn callees<T: ReadTables>(
     tables: &T,
     release: &ReleaseId,
@@ -24,18 +25,21 @@ pub fn callees<T: ReadTables>(
     let team_of = |name: &PipelineName| Owned::Pipeline(name.owner()).team(tables);
     let team = team_of(pipeline)?;
 
-    let mut names = BTreeSet::new();
+    let mut listing = BTreeSet::new();
     let scan = Scan::prefix(key(environment.as_str()));
     for callable in tables.scan::<CallableService>(&scan, INTERNAL_PORTS.into())? {
         if callable.exposure.callers.iter().any(|caller| caller.pipeline == *pipeline) {
-            names.insert(callable.service.pipeline);
+            listing.insert(callable.service.pipeline);
         }
     }
-    if let Some(release) = tables.get::<Release>(&release_key(release))? {
-        for name in named_in_variables(&release, environment).into_iter().take(CALLEES_MAX) {
-            if team_of(&name)? == team {
-                names.insert(name);
-            }
+    let release = tables.get::<Release>(&release_key(release))?;
+    let named = release.iter().flat_map(|release| named_in_variables(release, environment));
+    let named = BTreeSet::from_iter(named.take(CALLEES_MAX));
+
+    let mut names = &listing & &named;
+    for name in &listing ^ &named {
+        if team_of(&name)? == team {
+            names.insert(name);
         }
     }
 

@@ -64,6 +64,11 @@ pub(super) fn apply<T: Tables>(
         (WatchStep::Note(finding), _) => {
             watched.conclude(context, EventKind::RolloutWatchAlerted, finding)?;
         }
+        (WatchStep::Reconsider, _) => {
+            watched.watch.old_is_worse = None;
+            watched.watch.finding = None;
+            watched.store(context)?;
+        }
         (WatchStep::Recover, _) => watched.recover(context)?,
         (WatchStep::RollBack(evidence), _) => watched.roll_back(context, evidence, None)?,
         (WatchStep::GoBack(trigger), _) => watched.go_back(context, trigger)?,
@@ -156,7 +161,7 @@ impl Watched {
             WatchStep::RollBack(_) => has_release && case.to_old_release()?.is_none(),
             WatchStep::GoBack(_) => has_release && case.to_going_back()?.is_none(),
             WatchStep::GoForward(_) => deployment.running_rollout().is_none(),
-            WatchStep::Note(_) | WatchStep::Recover | WatchStep::Finish => {
+            WatchStep::Note(_) | WatchStep::Reconsider | WatchStep::Recover | WatchStep::Finish => {
                 deployment.withdrawal().is_none()
             }
             WatchStep::Return(_) | WatchStep::KeepWarm => true,
@@ -307,7 +312,9 @@ impl Watched {
         self.watch.blame = None;
         self.watch.withdrawals = WITHDRAWALS_MAX;
         clear_quarantine(context, &mut self.deployment, &self.watch.new);
-        let finding = Finding::new(FindingKind::Elsewhere, rates);
+        let is_shared = rates.old.share() >= rates.new.share() / 2.0;
+        let kind = if is_shared { FindingKind::Elsewhere } else { FindingKind::TooFewRequests };
+        let finding = Finding::new(kind, rates);
         self.conclude(context, EventKind::RolloutWithdrawalEnded, finding)?;
         if self.deployment.next.is_some() || hold::check(&self.deployment).is_err() {
             return Ok(());

@@ -19,8 +19,12 @@ pub struct WatchReading {
     pub unserved: Timeline,
     /// The requests of the services that the deployment calls, from all their callers.
     pub callees: Timeline,
-    /// Whether the new release's users come from many addresses.
-    pub has_many_sources: bool,
+    /// Whether the new release serves users from many addresses, and not only a monitor.
+    pub has_users: bool,
+    /// Whether a release has not served the pages that lately failed. Its few failures then do not
+    /// show that it does better.
+    pub is_old_untried: bool,
+    pub is_new_untried: bool,
     /// The time by the leader's monotonic clock.
     pub monotonic: Millis,
 }
@@ -40,10 +44,14 @@ impl WatchReading {
             let timeline = traffic.timeline.clone();
             match release {
                 None => reading.unserved = timeline,
-                Some(release) if *release == watch.old => reading.old = timeline,
+                Some(release) if *release == watch.old => {
+                    reading.old = timeline;
+                    reading.is_old_untried = traffic.serves_what_failed == Some(false);
+                }
                 Some(release) if *release == watch.new => {
                     reading.new = timeline;
-                    reading.has_many_sources = traffic.has_many_sources;
+                    reading.has_users = traffic.has_users;
+ reading.is_new_untried = traffic.serves_what_failed == Some(false);
                 }
                 Some(_) => {}
             }
@@ -189,7 +197,7 @@ impl WatchTimers {
 
         self.stage.advance(reading);
         if let Some(minute) = self.whole.advance(reading)
-            && reading.has_many_sources
+            && reading.has_users
         {
             self.served_to_many = self.served_to_many.saturating_add(served(minute.new));
         }

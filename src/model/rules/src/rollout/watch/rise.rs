@@ -25,9 +25,13 @@ use crate::monitoring::failure_rise::{has_risen, is_elevated};
 const SLOW_RISE_ERRORS: u64 = 10;
 
 /// Going back in place stops the service twice, and a short outage that ends meanwhile would look
-/// like proof. So a release that has served this many requests must keep failing for a while.
+/// like proof. So it takes ten failures, and a release that has served this many requests must keep
+/// failing for a while.
 const HAS_WORKED_REQUESTS: u64 = 20;
 const IN_PLACE_RISE_MIN: Millis = Millis::from_secs(15);
+
+/// The share of failures by which a new release must exceed an old one that was found worse.
+const OUTGROWN_BY: f64 = 0.1;
 
 /// Failures that come back this soon after the last allowed withdrawal came back with the release.
 const AT_ONCE_SECONDS: u64 = 60;
@@ -46,6 +50,10 @@ pub(super) fn when_failures_rise<T: ReadTables>(
         .any(|kind| scene.watch.finds(kind) && !scene.is_canary());
     let is_explained = scene.watch.lasting_finding().is_some_and(|it| it.kind.is_explanation());
     let Some(trigger) = trigger(scene, is_settled, timers) else { return Ok(None) };
+
+    if has_outgrown_old(scene, trigger) {
+        return Ok(Some(WatchStep::Reconsider));
+    }
 
     let mut seen = rates(timers.stage.last(scene.reading, TIMELINE_SECONDS));
     if has_broken_old && is_elevated(seen.new, scene.watch.usual) && seen.new.errors >= ERRORS_MIN {
@@ -68,6 +76,17 @@ pub(super) fn when_failures_rise<T: ReadTables>(
         return withdraw(scene, trigger, seen, timers);
     }
     go_back(scene, trigger, timers)
+}
+
+/// Whether the new release now fails clearly more than the old one did when it was found worse.
+fn has_outgrown_old<T: ReadTables>(scene: &Scene<'_, T>, trigger: Trigger) -> bool {
+    let Some(known) = scene.watch.old_is_worse else { return false };
+    let now = FailureRate::from(trigger.requests);
+    trigger.symptom == Symptom::Failures
+        && !scene.is_canary()
+        && known.old.errors > 0
+        && now.errors >= SLOW_RISE_ERRORS
+        && now.share() > known.old.share() + OUTGROWN_BY
 }
 
 /// The requests in which a rise would show that the judge cannot see.
@@ -121,7 +140,7 @@ fn trigger<T: ReadTables>(
             && scene.has_migrated()
             && !timers.was_fine
             && watch.probation_until.is_some(),
-        is_new_better: scene.is_canary() && is_new_better(rates(minute)),
+        is_new_better: scene.is_canary() && !reading.is_new_untried && is_new_better(rates(minute)),
     })
 }
 
@@ -177,7 +196,7 @@ fn during_canary<T: ReadTables>(
 fn after_broken_old_release<T: ReadTables>(scene: &Scene<'_, T>, timers: &WatchTimers) -> Decision {
     let total = timers.stage.total(scene.reading);
     let seen = rates(total);
-    if is_new_better(seen) {
+    if is_new_better(seen) && !scene.reading.is_new_untried {
         return Ok(scene.note(scene.blaming(FindingKind::MovedForward, seen)?));
     }
 
@@ -220,7 +239,7 @@ fn withdraw<T: ReadTables>(
         (Some(Obstacle::WithdrawalsUsed), _) if earlier.is_some() && seconds <= AT_ONCE_SECONDS => {
             let without = scene.watch.finding.as_ref().map(|finding| finding.rates.old);
             let rates = Rates { old: without.unwrap_or_default(), new: trigger.requests.into() };
-            let finding = Finding::new(FindingKind::FailuresReturned, rates);
+            let finding = Finding::new(trigger.symptom.conviction(), rates);
             Ok(Some(WatchStep::RollBack(Evidence::Watch(Box::new(finding)))))
         }
         (None, Some(depth)) => Ok(Some(WatchStep::Withdraw(Withdrawal {
@@ -254,7 +273,8 @@ fn go_back<T: ReadTables>(
         && FailureRate::from(timers.whole.total(reading).new).share() < 0.1;
     let is_quiet = trigger.requests.errors < ERRORS_MIN;
     let has_lasted = is_quiet || timers.risen.elapsed(true, reading.monotonic) >= IN_PLACE_RISE_MIN;
-    if has_worked && !has_lasted {
+    let is_little = timers.whole.total(reading).own().errors < SLOW_RISE_ERRORS;
+    if is_little || has_worked && !has_lasted {
         return Ok(None);
     }
 

@@ -35,6 +35,8 @@ pub enum Fault {
     CalleeFlood,
     /// Both releases fail while instances of the new one run.
     Leak,
+    /// A page that is broken in both releases is asked of only one of them.
+    Crawler { is_at_new: bool },
     /// The old release fails these percentages of its requests, and the new one those.
     Percent {
         old: u64,
@@ -50,6 +52,7 @@ impl Fault {
             Self::Hang => return if is_new { 100 } else { 0 },
             Self::Percent { old, new } => return if is_new { new } else { old },
             Self::Release => is_new,
+            Self::Crawler { is_at_new } => is_new == is_at_new,
             Self::Above(limit) => (if is_new { share } else { 100 - share }) > limit,
             Self::Outage => true,
             Self::Flood => share > 0,
@@ -118,7 +121,9 @@ impl Watcher {
                 old: timeline(1),
                 unserved: Timeline::default(),
                 callees: timeline(2),
-                has_many_sources: true,
+                has_users: true,
+ is_old_untried: fault == Fault::Crawler { is_at_new: true },
+ is_new_untried: fault == Fault::Crawler { is_at_new: false },
                 monotonic: self.elapsed,
             };
             let now = began.plus(Millis::from_secs(5 * look));

@@ -4,7 +4,7 @@ use swell_records::{
     failing_requests::FailureRate,
     rollout::{
         finding::{Finding, FindingKind, Rates},
-        watch::{Trigger, WatchStep},
+        watch::{PROBATION_MAX, Symptom, Trigger, WatchStep},
     },
     tables::ReadTables,
 };
@@ -21,6 +21,8 @@ const SECONDS_MIN: u64 = 30;
 const REQUESTS_MIN: u64 = 30;
 /// The longest that the watch waits for those requests.
 const SECONDS_MAX: u64 = 900;
+/// How long users have to ask the old release for what the new one failed.
+const UNPROVEN_SECONDS: u64 = 120;
 
 /// The next step after a rollback. `tested` is the rise for which the watch itself went back.
 pub(super) fn after_going_back<T: ReadTables>(
@@ -48,19 +50,38 @@ pub(super) fn after_going_back<T: ReadTables>(
     }
 
     if let Some(trigger) = tested {
-        let risen = FailureRate::from(trigger.requests);
-        if has_ended(after, risen, watch.usual) && seconds >= LATELY {
-            return Ok(Some(WatchStep::Finish));
-        }
-        if fails && after.share() >= risen.share() / 2.0 && risen.errors > 0 {
-            return Ok(Some(WatchStep::GoForward(after)));
-        }
-    } else if fails && let Some(step) = when_old_release_fails(scene, after, timers)? {
+        return Ok(end_of_test(scene, trigger, after, fails, seconds));
+    }
+    if fails && let Some(step) = when_old_release_fails(scene, after, timers)? {
         return Ok(Some(step));
     }
 
     let has_shown = seconds >= SECONDS_MIN && after.requests >= REQUESTS_MIN;
     Ok((has_shown || seconds >= SECONDS_MAX).then_some(WatchStep::Finish))
+}
+
+/// A rollback that only tests the release stands once the old release has done better. It is undone
+/// if that one `fails` too, or if users do not ask for what had failed.
+fn end_of_test<T>(
+    scene: &Scene<'_, T>,
+    trigger: Trigger,
+    after: FailureRate,
+    fails: bool,
+    seconds: u64,
+) -> Option<WatchStep> {
+    let risen = FailureRate::from(trigger.requests);
+    let is_unproven = trigger.symptom == Symptom::Failures && scene.reading.is_old_untried;
+    let is_better = has_ended(after, risen, scene.watch.usual) && seconds >= LATELY;
+    let has_shown = seconds >= SECONDS_MIN && after.requests >= REQUESTS_MIN;
+
+    if fails && after.share() >= risen.share() / 2.0 && risen.errors > 0 {
+        return Some(WatchStep::GoForward(after));
+    }
+    if is_unproven && is_better && has_shown && seconds >= UNPROVEN_SECONDS {
+        return Some(WatchStep::GoForward(after));
+    }
+    let is_over = !is_unproven && (is_better || has_shown) || seconds >= PROBATION_MAX.0 / 1000;
+    is_over.then_some(WatchStep::Finish)
 }
 
 fn when_old_release_fails<T: ReadTables>(

@@ -75,7 +75,7 @@ impl<T: ReadTables> Test<'_, T> {
     fn next_step(&self, may_deepen: bool) -> Decision {
         let total = self.total();
         if self.has_ended(self.last(LATELY)) || self.has_ended(total) {
-            return if self.seconds < self.seconds_min() { Ok(None) } else { self.when_ended() };
+            return self.without_failures();
         }
 
         let just_now = self.last(JUST_NOW);
@@ -102,6 +102,16 @@ impl<T: ReadTables> Test<'_, T> {
         }
     }
 
+    /// Failures have ended only if the old release has served what the new one failed.
+    fn without_failures(&self) -> Decision {
+        let is_unproven = self.withdrawal.trigger.symptom == Symptom::Failures
+            && self.scene.reading.is_old_untried;
+        if self.seconds < if is_unproven { SECONDS_MAX } else { self.seconds_min() } {
+            return Ok(None);
+        }
+        if is_unproven { self.conclude(FindingKind::TooFewRequests) } else { self.when_ended() }
+    }
+
     /// How long the failures must stay away.
     fn seconds_min(&self) -> u64 {
         let Withdrawal { trigger, came_back_after, .. } = self.withdrawal;
@@ -122,7 +132,7 @@ impl<T: ReadTables> Test<'_, T> {
         if self.withdrawal.came_back_after.is_none() || self.goes_on(lingering) {
             return self.conclude(FindingKind::FailuresEnded);
         }
-        let finding = Finding::new(FindingKind::FailuresReturned, self.rates());
+        let finding = Finding::new(self.withdrawal.trigger.symptom.conviction(), self.rates());
         Ok(Some(WatchStep::RollBack(Evidence::Watch(Box::new(finding)))))
     }
 
@@ -146,6 +156,7 @@ impl<T: ReadTables> Test<'_, T> {
         let before = if self.withdrawal.trigger.symptom == Symptom::Failures { risen } else { 0.0 };
         !self.scene.is_canary()
             && !reading.new.is_empty()
+            && !reading.is_new_untried
             && old.errors >= 2 * ERRORS_MIN
             && old.share() > 2.0 * reading.new.peak().max(before) + 0.05
     }
