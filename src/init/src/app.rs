@@ -143,7 +143,7 @@ impl<'v> App<'v> {
 
     /// A generator copies its variables into the site, so only public ones are set.
     fn give_example_to_build(&mut self) {
-        for (name, value) in self.example().concealed(&mut self.draft) {
+        for (name, value) in self.example().concealed(&mut self.draft, &Service::default()) {
             if is_public_name(&name) && !value.is_empty() && secrets_in(&value).is_empty() {
                 self.draft.check(format!("build.env.{name} has the example's value"));
                 self.draft.build.env.insert(name, value);
@@ -211,9 +211,13 @@ impl<'v> App<'v> {
         }
     }
 
-    /// The project's example of its variables. A private `.env` describes only one machine.
-    fn example(&self) -> EnvFile {
-        EnvFile::find(&self.project, ".env").filter(|file| !file.is_private).unwrap_or_default()
+    /// The project's example of its variables. Not every program reads it as Compose does, so a
+    /// line that is malformed here may be right for the application.
+    fn example(&mut self) -> EnvFile {
+        EnvFile::example_of(&self.project).unwrap_or_else(|malformed| {
+            self.draft.check(format!("NO VARIABLE IS TAKEN from the example: {malformed}"));
+            EnvFile::default()
+        })
     }
 
     fn attach_stores(&mut self, example: &EnvFile) {
@@ -243,14 +247,10 @@ impl<'v> App<'v> {
     }
 
     fn set_variables(&mut self, example: &EnvFile) {
-        // Entries that are set already must not be reported as changed.
-        let mut entries = example.entries.clone();
-        entries.retain(|(name, _)| !self.web.has_variable(name));
-        let example = EnvFile { entries, ..EnvFile::default() };
-        for (name, value) in example.concealed(&mut self.draft) {
+        for (name, value) in example.concealed(&mut self.draft, &self.web) {
             let is_address = matches("^(HOST|BIND|ADDRESS)$", &name);
             let value = if is_address { "0.0.0.0" } else { &value };
-            variables::assign(&mut self.draft, &mut self.web, &name, value);
+            variables::assign_example(&mut self.draft, &mut self.web, &name, value);
         }
         self.read_app_json();
         variables::complete(&mut self.draft, &mut self.web, &self.code);
@@ -269,7 +269,7 @@ impl<'v> App<'v> {
                 None if entry["required"] == false => String::new(),
                 None => marker(&self.draft.secrets.add_variable(name, "")),
             };
-            variables::assign(&mut self.draft, &mut self.web, name, &value);
+            variables::assign_example(&mut self.draft, &mut self.web, name, &value);
         }
         if file["scripts"]["postdeploy"].is_string() {
             self.draft.skip("app.json: scripts.postdeploy; start it once with `swell run`");

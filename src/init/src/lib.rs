@@ -2,6 +2,7 @@
 //! it runs none of the project's code, and writes nothing.
 //!
 //! - `providers`: one for each kind of project. The first that recognizes the project fills a draft
+//! - `formats`: Compose files and env files, read as Compose reads them
 //! - `app`: the steps that all providers of a single application share
 //! - `draft`, `render` and `report`: the result, as data, as a file and as text for the user
 //! - `variables` and `secrets`: which settings go into the file, and which must stay out of it
@@ -11,6 +12,7 @@
 mod app;
 mod data;
 mod draft;
+mod formats;
 mod listening;
 mod needs;
 mod procfile;
@@ -28,16 +30,17 @@ mod versions;
 
 use swell_pipeline_file::PipelineFile;
 
-use self::project::Project;
 pub use self::{
+    formats::{Malformed, env_file::parse as parse_env_file},
     needs::{Need, needs},
     project::View,
     providers::provider_names,
     report::Report,
     secrets::{Source, replace_markers as compose, variable_for},
     text::{name_from, quote},
-    variables::{lacks_host, parse as parse_env_file},
+    variables::lacks_host,
 };
+use self::{project::Project, providers::Miss};
 
 /// What the user asked for.
 #[derive(Debug, Clone, Default)]
@@ -71,6 +74,9 @@ pub enum Error {
     /// The provider that the user chose does not apply.
     #[error("failed to use the provider `{provider}`: {why}")]
     NotRecognized { provider: String, why: String },
+    /// A file of the project cannot be read.
+    #[error(transparent)]
+    Malformed(Malformed),
     /// The project declares something that a pipeline file cannot hold, such as too many variables.
     #[error("failed to convert {origin}: {problem}")]
     Invalid { origin: String, problem: String },
@@ -79,8 +85,16 @@ pub enum Error {
 /// Proposes a pipeline file for the project in `request.folder`.
 pub fn propose(view: &dyn View, request: &Request) -> Result<Proposal, Error> {
     let project = Project::new(view, &request.folder);
-    let mut draft = providers::draft(&project, request.provider.as_deref()).map_err(|why| {
-        Error::NotRecognized { provider: request.provider.clone().unwrap_or_default(), why }
+    let chosen = request.provider.as_deref();
+    let mut draft = providers::draft(&project, chosen).map_err(|miss| {
+        let provider = chosen.unwrap_or_default().to_owned();
+        match miss {
+            Miss::Malformed(malformed) => Error::Malformed(malformed),
+            Miss::Unusable(why) | Miss::Guarded(why) => Error::NotRecognized { provider, why },
+            Miss::Absent => {
+                Error::NotRecognized { provider, why: "the project has none of its files".into() }
+            }
+        }
     })?;
 
     if let Some(domain) = &request.domain {

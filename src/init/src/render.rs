@@ -168,7 +168,8 @@ impl File {
     fn service(&mut self, service: &Service) {
         if let Some(site) = &service.site {
             let fallback = if site.has_fallback { r#", fallback = "index.html""# } else { "" };
-            return self.line(format!(r#"static = {{ dir = "."{fallback} }}"#));
+            self.line(format!(r#"static = {{ dir = "."{fallback} }}"#));
+            return self.proxy(service);
         }
         self.optional("image", &service.image);
         self.list("command", &service.command);
@@ -178,9 +179,7 @@ impl File {
             let port = port.map_or(string("auto"), |number| number.to_string());
             self.line(format!("ports.{name} = {port}"));
         }
-        if service.is_internal {
-            self.line("proxy.internal = true");
-        }
+        self.proxy(service);
         if let Some(instances) = service.instances {
             self.line(format!("instances = {instances}"));
         }
@@ -190,6 +189,12 @@ impl File {
             self.line(format!("{name} = {value}"));
         }
         self.variables(service);
+    }
+
+    fn proxy(&mut self, service: &Service) {
+        if service.is_internal {
+            self.line("proxy.internal = true");
+        }
     }
 
     fn data(&mut self, service: &Service) {

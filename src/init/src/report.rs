@@ -101,6 +101,9 @@ fn describe(service: &Service) -> String {
         _ => "the image's command".to_owned(),
     }];
     parts.extend(service.ports.values().flatten().map(|port| format!("port {port}")));
+    if service.is_internal {
+        parts.push("internal".to_owned());
+    }
     parts.extend(service.probe.path.iter().map(|path| format!("probed at {path}")));
     for (name, path) in &service.data {
         parts.push(format!("keeps {}", path.clone().unwrap_or(format!("${{data}}/{name}"))));

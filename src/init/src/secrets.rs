@@ -89,6 +89,11 @@ pub fn secrets_in(text: &str) -> Vec<String> {
     captures(MARKER, text)
 }
 
+/// Whether a concealed text has a secret.
+pub fn has_secrets(text: &str) -> bool {
+    text.contains('\u{E000}')
+}
+
 /// Replaces each marker by what `replacement` makes of its secret's name.
 pub fn replace_markers(text: &str, replacement: impl Fn(&str) -> String) -> String {
     regex(MARKER).replace_all(text, |found: &regex::Captures<'_>| replacement(&found[1])).into()

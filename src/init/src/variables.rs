@@ -4,29 +4,20 @@ use std::collections::BTreeSet;
 
 use crate::{
     draft::{Draft, Service},
+    formats::{
+        Malformed,
+        env_file::EnvText,
+        interpolation::{AsWritten, Lack, Values},
+    },
     project::Project,
-    secrets::{is_own_key, is_secret_name, is_switch, marker, secrets_in},
-    text::{capture, captures, literal, matches, regex},
+    secrets::{Source, has_secrets, is_own_key, is_secret_name, is_switch, marker},
+    text::{capture, captures, literal, matches},
 };
 
 /// The hosts at which gateways and `swell dev` reach a service that has no domain yet.
 pub const OWN_HOSTS: [&str; 2] = ["${service}.${pipeline}.${environment}", ".localhost"];
 /// The advice for a list of hosts.
 const ADD_HOST: &str = "add the host name that your users will type";
-/// The endings with which projects name the template of a file that git ignores.
-const TEMPLATE_ENDINGS: [&str; 7] =
-    [".example", ".sample", "-sample", "-example", ".template", ".dist", "_example"];
-/// The other names that templates of `.env` have.
-const TEMPLATE_NAMES: [&str; 8] = [
-    "example.env",
-    "sample.env",
-    ".example.env",
-    ".sample.env",
-    "env.example",
-    "env.sample",
-    ".env.local.example",
-    ".env.production.example",
-];
 /// The ways in which languages read a variable. The group is its name.
 const READS: &str = concat!(
     r#"(?:\b(?:environ|ENV)(?:\.get|\.fetch)?|\b(?:[gG]et[eE]nv|LookupEnv|env::var)|[ (]config|"#,
@@ -42,77 +33,81 @@ const REQUIRES: &str = concat!(
 const NOT_OURS: &str =
     "^(PORT|HOME|PATH|USER|PWD|CI|DYNO|HOSTNAME|(SWELL|COMPOSE|DOCKER|HEROKU|BUNDLE)_.*)$";
 
-/// The variables of a `.env` file, in its order.
+/// The project's example of its variables.
 #[derive(Debug, Default)]
 pub struct EnvFile {
+    /// In the file's order, and not concealed.
     pub entries: Vec<(String, String)>,
-    /// Whether git ignores the file. Then any of its values may be a secret.
-    pub is_private: bool,
+    text: EnvText,
 }
 
 impl EnvFile {
-    /// Reads `path` if it is committed, or else its template, or else the ignored file itself.
-    pub fn find(project: &Project<'_>, path: &str) -> Option<Self> {
-        let mut candidates = vec![path.to_owned()];
-        candidates.extend(TEMPLATE_ENDINGS.map(|ending| format!("{path}{ending}")));
-        if let Some(folder) = path.strip_suffix(".env") {
-            candidates.extend(TEMPLATE_NAMES.map(|name| format!("{folder}{name}")));
-        }
-
-        let public = candidates.into_iter().find(|candidate| project.has(candidate));
-        let is_private = public.is_none();
-        let path = public.unwrap_or(path.to_owned());
-        let entries = parse(&project.read_ignored(&path)?);
-        Some(Self { entries, is_private })
+    /// Reads a committed `.env`, or its template. A private one describes only one machine.
+    pub fn example_of(project: &Project<'_>) -> Result<Self, Malformed> {
+        let text = EnvText::find(project, ".env").filter(|it| !it.is_private).unwrap_or_default();
+        Ok(Self { entries: text.variables(&mut AsWritten)?, text })
     }
 
     /// The value that the file gives `name`.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.entries.iter().rfind(|(entry, _)| entry == name).map(|(_, value)| value.as_str())
+        self.entries.iter().find(|(entry, _)| entry == name).map(|(_, value)| value.as_str())
     }
 
-    /// The entries with concealed values for production. References to earlier ones are expanded.
-    pub fn concealed(&self, draft: &mut Draft) -> Vec<(String, String)> {
-        let mut entries: Vec<(String, String)> = Vec::new();
-        let mut budget = EXPANDED_BYTES_MAX;
-        for (name, value) in &self.entries {
-            let earlier = |found: &regex::Captures<'_>| match entries
-                .iter()
-                .rfind(|(name, _)| *name == found[1])
-            {
-                Some((_, value)) if value.len() <= budget => {
-                    budget -= value.len();
-                    value.clone()
-                }
-                _ => found[0].to_owned(),
-            };
-            let value = regex(r"\$\{(\w+)\}").replace_all(value, earlier).into_owned();
-            let mut value = concealed(draft, name, &value);
-            let is_harmless = is_switch(&value) || matches(r"\A(\d{1,5}|production)\z", &value);
-            if self.is_private && !is_harmless && secrets_in(&value).is_empty() {
-                value = marker(&draft.secrets.add_variable(name, &value));
-            }
-            entries.push((name.clone(), value));
-        }
+    /// The entries with concealed values for production, without those that `service` has.
+    pub fn concealed(&self, draft: &mut Draft, service: &Service) -> Vec<(String, String)> {
+        let mut values = ForProduction::new(draft);
+        let names = self.entries.iter().map(|(name, _)| name.clone());
+        values.overridden = names.filter(|name| service.has_variable(name)).collect();
+        let mut entries = self.text.variables(&mut values).unwrap_or_default();
+        entries.retain(|(name, _)| !service.has_variable(name));
         entries
     }
 }
 
-/// Maximum number of variables that are read from one file.
-const ENTRIES_MAX: usize = 1000;
-/// Maximum size of all references that one file expands, in bytes. Further ones stay as they are.
-const EXPANDED_BYTES_MAX: usize = 256 << 10;
+/// Conceals the values of variables as they are read, and asks for those that are missing.
+pub struct ForProduction<'d> {
+    draft: &'d mut Draft,
+    /// The variables that get another value anyway, so that no change to them is worth a note.
+    overridden: BTreeSet<String>,
+    /// The variables that were referred to, and left empty.
+    pub missing: BTreeSet<String>,
+}
 
-/// The variables in the text of a `.env` file, in its order.
-pub fn parse(text: &str) -> Vec<(String, String)> {
-    let line = r#"^[ \t]*(?:export +)?([A-Za-z_]\w*) *= *(?:"([^"]*)"|'([^']*)'|(.*))"#;
-    let entry = |found: regex::Captures<'_>| {
-        let bare = found.get(4).map(|it| it.as_str().split(" #").next().unwrap_or_default().trim());
-        let quoted = found.get(2).or(found.get(3)).map(|it| it.as_str());
-        let value = quoted.or(bare.filter(|it| !it.starts_with('#'))).unwrap_or_default();
-        (found[1].to_owned(), value.to_owned())
-    };
-    regex(line).captures_iter(text).take(ENTRIES_MAX).map(entry).collect()
+impl<'d> ForProduction<'d> {
+    /// Adds its secrets and its notes to `draft`.
+    pub fn new(draft: &'d mut Draft) -> Self {
+        Self { draft, overridden: BTreeSet::new(), missing: BTreeSet::new() }
+    }
+}
+
+impl Values for ForProduction<'_> {
+    fn adopt(&mut self, name: &str, value: &str, is_private: bool) -> String {
+        if self.overridden.contains(name) {
+            return self.draft.secrets.conceal_variable(name, value);
+        }
+        let value = concealed(self.draft, name, value);
+        let is_harmless = is_switch(&value) || matches(r"\A(\d{1,5}|production)\z", &value);
+        if is_private && !is_harmless && !has_secrets(&value) {
+            return marker(&self.draft.secrets.add_variable(name, &value));
+        }
+        value
+    }
+
+    fn stand_in(&mut self, name: &str, lack: Lack) -> Option<String> {
+        let is_required = lack == Lack::Required;
+        let is_for_a_store = matches("(DB|DATABASE|SQL|POSTGRES|MONGO|REDIS).*PASS", name);
+        let secrets = &mut self.draft.secrets;
+        Some(if name == "PWD" {
+            ".".to_owned()
+        } else if is_own_key(name) || is_secret_name(name) && (is_required || is_for_a_store) {
+            marker(&secrets.add_variable(name, ""))
+        } else if is_required {
+            marker(&secrets.add(name, Source::User(format!("the value of {name}"))))
+        } else {
+            self.missing.insert(name.to_owned());
+            String::new()
+        })
+    }
 }
 
 /// Conceals `value`, and turns off a switch for development.
@@ -132,12 +127,16 @@ pub fn concealed(draft: &mut Draft, name: &str, value: &str) -> String {
     changed.to_owned()
 }
 
+/// Gives `service` a variable of an example, unless it describes the developer's machine.
+pub fn assign_example(draft: &mut Draft, service: &mut Service, name: &str, value: &str) {
+    if !matches(NOT_OURS, name) || name == "PORT" && service.ports.is_empty() {
+        assign(draft, service, name, value);
+    }
+}
+
 /// Gives `service` a variable of the project, whose value is concealed already.
 pub fn assign(draft: &mut Draft, service: &mut Service, name: &str, value: &str) {
-    if matches(NOT_OURS, name) && !(name == "PORT" && service.ports.is_empty()) {
-        return;
-    }
-    if !matches(r"\A[A-Za-z_][A-Za-z0-9_]{0,127}\z", name) {
+    if !is_name(name) {
         let why = "a name has only letters, digits and `_`";
         return draft.skip(format!("the variable `{name}` of {}: {why}", service.name));
     }
@@ -153,6 +152,11 @@ pub fn assign(draft: &mut Draft, service: &mut Service, name: &str, value: &str)
     } else {
         service.set(name, literal(value));
     }
+}
+
+/// Whether a pipeline file allows a variable of this name.
+pub fn is_name(name: &str) -> bool {
+    matches(r"\A[A-Za-z_][A-Za-z0-9_]{0,127}\z", name)
 }
 
 /// Sets a variable that lists the hosts which an application accepts.

@@ -61,7 +61,8 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
 
     let proposal = swell_init::propose(&Checkout::of(root, &context.settings.servers()), &request)
         .map_err(|error| {
-            Failure::usage(error.to_string()).hint("choose another kind of project with --from")
+            Failure::usage(error.to_string())
+                .hint("correct that, or choose another kind with --from")
         })?;
     write(&path, &proposal.text, args.force)?;
 

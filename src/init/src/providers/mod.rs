@@ -13,14 +13,18 @@ mod ruby;
 mod rust;
 mod static_site;
 
-use crate::{draft::Draft, project::Project, text::matches, variables};
+use crate::{draft::Draft, formats::Malformed, project::Project, text::matches, variables};
 
 /// Why a provider made no draft.
-enum Miss {
+pub enum Miss {
     /// The project has none of the provider's files.
     Absent,
     /// It has them, but they do not describe an application. The text tells the user why.
     Unusable(String),
+    /// The same, but they kept the application from the public. The next provider must do so too.
+    Guarded(String),
+    /// One of them cannot be read. No other provider is tried, since it would ignore that file.
+    Malformed(Malformed),
 }
 
 type Outcome = Result<Draft, Miss>;
@@ -60,10 +64,11 @@ pub fn provider_names() -> Vec<&'static str> {
 /// The draft of the first provider that recognizes `project`, or of the one that is `chosen`.
 ///
 /// # Errors
-/// Why the chosen provider does not apply.
-pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, String> {
+/// Why the chosen provider does not apply, or which file is malformed.
+pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, Miss> {
     let mut misses = Vec::new();
     let mut found = None;
+    let mut is_guarded = false;
     for provider in PROVIDERS.iter().filter(|it| chosen.is_none_or(|name| name == it.name)) {
         match (provider.draft)(project) {
             Ok(draft) => {
@@ -71,17 +76,25 @@ pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, Strin
                 break;
             }
             Err(Miss::Unusable(why)) => misses.push(why),
+            Err(Miss::Guarded(why)) => {
+                misses.push(why);
+                is_guarded = true;
+            }
             Err(Miss::Absent) => {}
+            Err(malformed @ Miss::Malformed(_)) => return Err(malformed),
         }
     }
 
     let (name, mut draft) = match found {
         Some(found) => found,
         None if chosen.is_some() => {
-            return Err(misses.pop().unwrap_or("the project has none of its files".to_owned()));
+            return Err(misses.pop().map_or(Miss::Absent, Miss::Unusable));
         }
         None => ("", other::draft(project)),
     };
+    if is_guarded {
+        compose::hide_all(&mut draft);
+    }
     misses.into_iter().for_each(|why| draft.skip(why));
     report_unused_files(project, name, &mut draft);
     variables::check_local_addresses(&mut draft);

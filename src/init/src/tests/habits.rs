@@ -2,20 +2,6 @@
 
 use super::*;
 
-#[track_caller]
-fn assert_has(files: &str, lines: &[&str]) {
-    let shown = shown(files);
-    for line in lines {
-        assert!(shown.contains(line), "`{line}` is missing from:\n{shown}");
-    }
-}
-
-#[track_caller]
-fn assert_lacks(files: &str, text: &str) {
-    let shown = shown(files);
-    assert!(!shown.contains(text), "`{text}` is in:\n{shown}");
-}
-
 #[test]
 fn every_sqlite_file_is_kept() {
     let files = r#"

@@ -1,9 +1,12 @@
 //! Tests the providers on small projects with the habits of real ones.
 
+mod accounting;
 mod containers;
+mod exposure;
 mod habits;
 mod languages;
 mod launch;
+mod malformed;
 mod safety;
 mod sharing;
 
@@ -77,4 +80,24 @@ fn shown_in(folder: &str, files: &str) -> String {
 
 fn shown(files: &str) -> String {
     shown_in("", files)
+}
+
+#[track_caller]
+fn assert_has(files: &str, lines: &[&str]) {
+    let shown = shown(files);
+    for line in lines {
+        assert!(shown.contains(line), "`{line}` is missing from:\n{shown}");
+    }
+}
+
+#[track_caller]
+fn assert_lacks(files: &str, text: &str) {
+    let shown = shown(files);
+    assert!(!shown.contains(text), "`{text}` is in:\n{shown}");
+}
+
+/// The error for a project that gets no file.
+#[track_caller]
+fn refusal(files: &str) -> String {
+    propose(&Repository::of(files), &request("")).unwrap_err().to_string()
 }

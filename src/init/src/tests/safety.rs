@@ -36,15 +36,14 @@ HOOK=sesame13
     let language = "\n-- package.json\n{}\n-- Procfile\nweb: TOKEN=sesame1 node a.js\n-- .env\n\
                     DB=mysql://a:sesame2@db.example.com/a\n-- .env.local (ignored)\nA=sesame3";
     let broken = "\n-- compose.yaml\nservices:\n  a: [PASSWORD: sesame1\n";
-    for files in [compose, language, broken] {
-        let shown = shown(files);
+    for shown in [shown(compose), shown(language), refusal(broken)] {
         assert!(!shown.contains("sesame") && !shown.contains('\u{E000}'), "{shown}");
     }
     insta::assert_snapshot!(shown(compose));
 }
 
 #[test]
-fn odd_values_in_any_key_give_a_valid_file() {
+fn odd_values_in_any_key_give_a_valid_file_or_their_line() {
     let keys = [
         "image",
         "build",
@@ -84,7 +83,14 @@ fn odd_values_in_any_key_give_a_valid_file() {
         for value in values {
             let service =
                 format!("  Web:\n    <<: {{ image: a, ports: [80] }}\n    {key}: {value}");
-            let shown = shown(&format!("\n-- compose.yaml\nservices:\n{service}"));
+            let files = format!("\n-- compose.yaml\nservices:\n{service}");
+            let shown = match propose(&Repository::of(&files), &request("")) {
+                Ok(Proposal { text, report }) => format!("{text}{report}"),
+                Err(error) => {
+                    assert!(error.to_string().contains("line 4 of compose.yaml"), "{error}");
+                    error.to_string()
+                }
+            };
             assert!(!shown.contains('\x1b'), "{shown}");
         }
     }
@@ -93,7 +99,6 @@ fn odd_values_in_any_key_give_a_valid_file() {
 #[test]
 fn empty_or_broken_manifest_gives_a_valid_file() {
     let names = [
-        "compose.yaml",
         "Dockerfile",
         "Procfile",
         "package.json",
@@ -107,11 +112,12 @@ fn empty_or_broken_manifest_gives_a_valid_file() {
         "Makefile",
         "app.json",
     ];
-    for name in names {
-        for content in ["", "[", "7", "worker: ${", "release: a"] {
+    for content in ["", "[", "7", "worker: ${", "release: a"] {
+        for name in names {
             shown_in("a b", &format!("\n-- a b/{name}\n{content}"));
         }
     }
+    shown_in("a b", "\n-- a b/compose.yaml\nrelease: a");
 }
 
 #[test]

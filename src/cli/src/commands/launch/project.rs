@@ -111,7 +111,7 @@ impl Project<'_> {
     /// Writes the pipeline file as `swell init` does, and lets the user read it.
     pub fn write_file(&self, request: &Request, may_ask: bool) -> Result<PipelineFile> {
         let proposal = swell_init::propose(&self.checkout()?, request).map_err(|error| {
-            Failure::usage(error.to_string()).hint("choose another kind with `swell init --from`")
+            Failure::usage(error.to_string()).hint("correct that, or try `swell init --from`")
         })?;
         let report = proposal.report;
         if report.is_form {

@@ -54,7 +54,9 @@ impl SecretArgs {
         if let Some(file) = &self.env_file {
             let text =
                 fs::read_to_string(file).map_err(|error| file_error("read", file, &error))?;
-            given.by_variable.extend(swell_init::parse_env_file(&text));
+            let variables = swell_init::parse_env_file(&file.display().to_string(), &text)
+                .map_err(|error| Failure::usage(error.to_string()))?;
+            given.by_variable.extend(variables);
         }
         Ok(given)
     }

@@ -1,65 +1,62 @@
-//! Translates the keys of one service of a Compose file, and reports those that it cannot.
+//! Translates the keys of one service of a Compose file, and marks each value that it translates.
 
-use serde_json::Value;
+use std::collections::BTreeSet;
 
 use super::{
     super::dockerfile::DEVELOPS,
-    Proxies,
-    entry::{Entry, Mount, items, scalar},
-    load::{Document, Variables},
+    entry::{Entry, Mount, Port, Reach},
+    proxies::Proxies,
 };
 use crate::{
     data,
     draft::{Draft, Service},
+    formats::node::Node,
     listening, procfile,
+    project::Project,
     render::string,
-    secrets::{Source, secrets_in, variable_for},
-    text::{capture, captures, file_name, literal, matches, name_from},
-    variables::{self, EnvFile},
+    secrets::{Source, has_secrets, variable_for},
+    text::{capture, captures, file_name, literal, matches, name_from, shell},
+    variables,
 };
 
-/// The keys that are translated, and those that have no meaning here because Groundswell names,
-/// connects, restarts and logs its instances itself.
-const UNDERSTOOD: &str = concat!(
-    r"^(build|image|command|entrypoint|environment|env_file|ports|expose|volumes|secrets|profiles|",
-    r"depends_on|healthcheck|stop_signal|stop_grace_period|scale|mem_limit|cpus|deploy|restart|",
-    r"container_name|hostname|networks|links|logging|tty|stdin_open|init|develop|pull_policy|x-.*|",
-    r"build\.(context|dockerfile|target|args|cache_from)|deploy\.(replicas|resources|restart_policy))$",
-);
+/// Maximum number of ports that an accessory gets, and that one note names.
+const PORTS_MAX: usize = 16;
+/// The default of `health.start_timeout`, which is also how long Docker's failing probes take to
+/// make a container unhealthy once its `start_period` has ended.
+const START_TIMEOUT_MS: u64 = 90_000;
+/// Maximum of `health.start_timeout` and of `stop.timeout`.
+const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
-/// Converts the services of one document.
+/// Converts the services of one model.
 pub(super) struct Converter<'c> {
-    pub document: &'c Document<'c>,
-    pub variables: &'c Variables,
-    pub entries: &'c [Entry],
-    pub proxies: &'c Proxies,
+    /// The directory at which the model's relative paths begin.
+    pub project: &'c Project<'c>,
+    pub content: &'c Node,
+    pub entries: &'c [Entry<'c>],
+    pub proxies: &'c Proxies<'c>,
 }
 
 impl Converter<'_> {
     /// Fills in a service whose ports are set already.
-    pub fn convert_service(&self, draft: &mut Draft, entry: &Entry, service: &mut Service) {
+    pub fn convert_service(&self, draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
         self.convert_process(draft, entry, service);
         if let Some(image) = &entry.built {
             image.describe(service);
         }
         convert_health_check(draft, entry, service);
 
-        let replicas = entry.keys["deploy"]["replicas"].as_u64().or(entry.keys["scale"].as_u64());
-        service.instances =
-            replicas.and_then(|it| u32::try_from(it).ok()).filter(|it| (1..=1000).contains(it));
+        let replicas = replicas(entry.keys).text().and_then(|it| it.parse().ok());
+        service.instances = replicas.filter(|it| (1..=1000).contains(it));
         if !service.data.is_empty() {
             service.instances = Some(1);
         } else if service.ports.is_empty() {
             service.instances.get_or_insert(1);
         }
 
-        let is_other = |port: &u16| !service.ports.values().any(|own| *own == Some(*port));
-        for port in entry.ports("ports").into_iter().filter(is_other) {
-            draft.skip(format!(
-                "{}.ports: {port}, because a gateway leads to one HTTP port",
-                entry.name
-            ));
-        }
+        let (kept, lost): (Vec<_>, Vec<_>) =
+            entry.ports.iter().partition(|it| has_port(service, it));
+        kept.iter().for_each(|port| port.node.mark());
+        skip_published(draft, entry, &lost, "a gateway leads to one HTTP port");
         if matches(DEVELOPS, &entry.command_line()) {
             draft.check(format!(
                 "service.{}: its command starts a server for development",
@@ -69,9 +66,9 @@ impl Converter<'_> {
     }
 
     /// Fills in an accessory.
-    pub fn convert_accessory(&self, draft: &mut Draft, entry: &Entry, accessory: &mut Service) {
+    pub fn convert_accessory(&self, draft: &mut Draft, entry: &Entry<'_>, accessory: &mut Service) {
         self.convert_process(draft, entry, accessory);
-        let mut ports = [entry.ports("ports"), entry.ports("expose")].concat();
+        let mut ports = entry.tcp_ports(&[Reach::Public, Reach::Limited, Reach::Exposed]);
         if let Some(store) = entry.store() {
             // The first port by name is probed, which is `main`.
             let main = listening::port_in_command(&entry.command_line()).unwrap_or(store.port);
@@ -79,14 +76,13 @@ impl Converter<'_> {
             ports.retain(|port| *port != main);
             store.complete(draft, accessory);
         } else if ports.is_empty() {
-            let others: String =
-                self.entries.iter().map(|it| it.keys["environment"].to_string()).collect();
-            let named = captures(&format!(r"\b{}:(\d+)", regex::escape(&entry.name)), &others);
+            let others: String = self.entries.iter().map(Entry::environment_lines).collect();
+            let named = captures(&format!(r"\b{}:(\d+)", regex::escape(entry.name)), &others);
             ports.extend(
                 named.iter().filter_map(|port| port.parse::<u16>().ok()).filter(|it| *it > 0),
             );
         }
-        for port in ports {
+        for port in ports.into_iter().take(PORTS_MAX) {
             accessory.ports.insert(format!("port-{port}"), Some(port));
         }
         if accessory.ports.is_empty() {
@@ -95,95 +91,155 @@ impl Converter<'_> {
                 accessory.name
             ));
         }
+        entry.ports.iter().filter(|it| has_port(accessory, it)).for_each(|it| it.node.mark());
+        skip_published(
+            draft,
+            entry,
+            &Vec::from_iter(&entry.ports),
+            "only services reach an accessory",
+        );
     }
 
     /// Fills in the command and the variables of a task.
-    pub fn convert_task(&self, draft: &mut Draft, entry: &Entry, task: &mut Service) {
+    pub fn convert_task(&self, draft: &mut Draft, entry: &Entry<'_>, task: &mut Service) {
         convert_command(draft, entry, task);
         self.convert_variables(draft, entry, task);
         self.convert_secrets(draft, entry, task);
-        report_other_keys(draft, entry);
     }
 
-    fn convert_process(&self, draft: &mut Draft, entry: &Entry, service: &mut Service) {
+    /// Marks the keys that the task `entry` shares with the service whose settings it inherits.
+    pub fn mark_inherited(&self, entry: &Entry<'_>, service: &Service) {
+        let Some(parent) = self.entries.iter().find(|it| name_from(it.name) == service.name) else {
+            return;
+        };
+        for (key, node) in entry.keys.entries() {
+            if parent.keys.get(key) == Some(node) {
+                node.mark();
+            }
+        }
+        // A task runs once.
+        entry.keys["restart"].convert(|policy| (policy == "no").then_some(()));
+    }
+
+    /// Marks what only the complete draft can fulfill.
+    pub fn mark_order_and_instances(&self, draft: &Draft) {
+        // A rollout starts the accessories, then the task, and then all services at once.
+        let starts_early = |name: &String| {
+            draft.before.as_ref() == Some(name)
+                || draft.accessories.iter().any(|it| it.name == *name)
+        };
+        for entry in self.entries {
+            let name = name_from(entry.name);
+            let is_accessory = draft.accessories.iter().any(|it| it.name == name);
+            for (other, dependency) in entry.keys["depends_on"].entries() {
+                if !is_accessory && starts_early(&name_from(other)) {
+                    dependency.mark();
+                }
+            }
+            let service = draft.services.iter().find(|it| it.name == name);
+            let instances = service.map_or(Some(1), |service| service.instances);
+            replicas(entry.keys).convert(|it| (it.parse().ok() == instances).then_some(()));
+        }
+    }
+
+    fn convert_process(&self, draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
         service.image = entry.image().map(str::to_owned);
         self.convert_task(draft, entry, service);
         for mount in entry.mounts() {
             self.convert_mount(draft, entry, service, &mount);
         }
-        convert_limits(entry, service);
-        for alias in aliases(entry).iter().filter(|alias| **alias != service.name) {
-            self.rename_host(draft, entry, alias);
-        }
+        convert_limits(entry.keys, service);
+        convert_start_and_stop(entry, service);
+        self.check_aliases(draft, entry);
     }
 
     /// Warns if another service calls `entry` by a name that does not exist here.
-    fn rename_host(&self, draft: &mut Draft, entry: &Entry, alias: &str) {
-        let as_host = format!(r#"(//|@|HOST\w*":"){}[:/"]"#, regex::escape(alias));
-        if self
-            .entries
-            .iter()
-            .any(|other| matches(&as_host, &other.keys["environment"].to_string()))
-        {
-            draft.check(format!(
-                "the host {alias} does not exist: write {} in `env`",
-                name_from(&entry.name)
-            ));
+    fn check_aliases(&self, draft: &mut Draft, entry: &Entry<'_>) {
+        let name = name_from(entry.name);
+        let mut aliases = entry.aliases();
+        aliases.retain(|alias| *alias != name);
+        if aliases.is_empty() {
+            return;
+        }
+        let variables: String = self.entries.iter().map(Entry::environment_lines).collect();
+        let hosts = captures(r"(?://|@|HOST\w*=)([\w.-]+)(?:[:/]|$)", &variables);
+        let hosts = BTreeSet::from_iter(hosts);
+        for alias in aliases.into_iter().filter(|alias| hosts.contains(*alias)) {
+            draft.check(format!("the host {alias} does not exist: write {name} in `env`"));
         }
     }
 
-    fn convert_variables(&self, draft: &mut Draft, entry: &Entry, service: &mut Service) {
-        let mut values = Vec::new();
-        for item in items(&entry.keys["env_file"]) {
-            let path = item.as_str().or(item["path"].as_str()).unwrap_or_default();
-            match EnvFile::find(&self.document.project, path) {
-                Some(file) => values.extend(file.concealed(draft)),
-                None if item["required"] == false => {}
-                None => draft.check(format!(
-                    "{path} is missing, and has no template: add its variables to `env`"
-                )),
-            }
-        }
-        for (name, value) in entry.keys["environment"].as_object().into_iter().flatten() {
-            let value = scalar(value).or(self.variables.get(name).map(str::to_owned));
-            values.push((
-                name.clone(),
-                variables::concealed(draft, name, &value.unwrap_or_default()),
+    fn convert_variables(&self, draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
+        for file in entry.keys["env_file"].items() {
+            file.mark();
+            let path = file["path"].text().unwrap_or_default();
+            let path = path.strip_prefix("./").unwrap_or(path);
+            draft.check(format!(
+                "{path} is missing, and has no template: add its variables to `env`"
             ));
         }
-
-        for (name, value) in values {
-            let is_required = matches("^(POSTGRES|(MYSQL|MARIADB)_ROOT)_PASSWORD$", &name);
-            if value.is_empty()
-                && is_required
-                && !matches("trust|ALLOW_EMPTY", &self.document.content.to_string())
-            {
-                service.set_secret(&name, draft.secrets.add_variable(&name, ""));
-            } else {
-                variables::assign(draft, service, &name, &value);
+        for (name, node) in entry.keys["environment"].entries() {
+            if self.convert_variable(draft, entry, service, name, node) {
+                node.mark();
             }
         }
+    }
+
+    /// Returns whether the variable is accounted for.
+    fn convert_variable(
+        &self,
+        draft: &mut Draft,
+        entry: &Entry<'_>,
+        service: &mut Service,
+        name: &str,
+        node: &Node,
+    ) -> bool {
+        if name.starts_with("SWELL_") || name.starts_with("COMPOSE_") {
+            return false;
+        }
+        let value = variables::concealed(draft, name, node.text().unwrap_or_default());
+        if name == "PORT" && service.ports.values().flatten().any(|it| it.to_string() == value) {
+            // Each instance gets this variable anyway.
+            return true;
+        }
+        if !value.is_empty() {
+            variables::assign(draft, service, name, &value);
+            return true;
+        }
+
+        let is_required = matches("^(POSTGRES|(MYSQL|MARIADB)_ROOT)_PASSWORD$", name);
+        if is_required && !matches("trust|ALLOW_EMPTY", &entry.environment_lines()) {
+            service.set_secret(name, draft.secrets.add_variable(name, ""));
+            return true;
+        }
+        if !node.is_null() && !node.is_open && variables::is_name(name) {
+            service.set(name, "");
+            return true;
+        }
+        // The list of unset variables omits those that any service has.
+        variables::assign(draft, service, name, "");
+        let has_it = |other: &Entry<'_>| {
+            let node = &other.keys["environment"][name];
+            node.text().is_some_and(|text| !text.is_empty() || !node.is_open)
+        };
+        !self.entries.iter().any(has_it)
     }
 
     /// Both systems put secrets into `/run/secrets`, each in a file of its name.
-    fn convert_secrets(&self, draft: &mut Draft, entry: &Entry, service: &mut Service) {
-        for item in items(&entry.keys["secrets"]) {
-            let name = item.as_str().or(item["source"].as_str()).unwrap_or_default();
-            let file = self.document.content["secrets"][name]["file"].as_str();
-            let source = match file.and_then(|file| self.document.project.locate(file)) {
-                Some(path) if self.document.project.view.read(&path).is_some() => {
-                    Source::File(path)
-                }
-                _ if name.to_lowercase().contains("pass") => Source::Random,
-                _ => Source::User(format!("the secret {name}")),
-            };
-            let target = file_name(item["target"].as_str().unwrap_or(name));
-            let secret = draft.secrets.add(target, source);
+    fn convert_secrets(&self, draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
+        for item in entry.keys["secrets"].items() {
+            let Some(name) = item["source"].convert(|it| Some(it.to_owned())) else { continue };
+            let written = item["target"].text().unwrap_or(&name);
+            let target = file_name(written);
+            let path = format!("/run/secrets/{target}");
+            if written == path || written == target {
+                item["target"].mark();
+            }
+            let secret = draft.secrets.add(target, self.source_of_secret(&name));
             if secret != target {
-                draft.check(format!("the file /run/secrets/{target} is now called {secret}"));
+                draft.check(format!("the file {path} is now called {secret}"));
             }
 
-            let path = format!("/run/secrets/{target}");
             let mut names: Vec<String> =
                 service.env.extract_if(.., |_, it| *it == path).map(|(name, _)| name).collect();
             if names.is_empty() {
@@ -193,116 +249,164 @@ impl Converter<'_> {
         }
     }
 
+    /// The report has a command that sets the secret, in place of its definition.
+    fn source_of_secret(&self, name: &str) -> Source {
+        let definition = &self.content["secrets"][name];
+        definition.mark();
+        match definition["file"].text().and_then(|file| self.project.locate(file)) {
+            Some(path) if self.project.view.read(&path).is_some() => Source::File(path),
+            _ if name.to_lowercase().contains("pass") => Source::Random,
+            _ => Source::User(format!("the secret {name}")),
+        }
+    }
+
     fn convert_mount(
         &self,
         draft: &mut Draft,
-        entry: &Entry,
+        entry: &Entry<'_>,
         service: &mut Service,
-        mount: &Mount,
+        mount: &Mount<'_>,
     ) {
-        let project = &self.document.project;
-        let Mount { source, target, .. } = mount;
-        if !secrets_in(&format!("{source}{target}")).is_empty() {
-            return draft.check(format!(
-                "{}.volumes: a variable hides a path; name it in `data`",
-                entry.name
-            ));
+        let Mount { source, target, .. } = *mount;
+        if has_secrets(source) || has_secrets(target) {
+            mount.node.mark();
+            let name = entry.name;
+            return draft
+                .check(format!("{name}.volumes: a variable hides a path; name it in `data`"));
         }
-        if !mount.is_bind() {
-            let is_for_proxy =
-                self.proxies.entries.iter().flat_map(Entry::mounts).any(|it| it.source == *source);
-            if is_for_proxy && matches("static|assets|public", source) {
-                draft
-                    .skip(format!("the volume {source}: it would keep the first release's assets"));
-            } else if source.is_empty() {
-                data::keep_volume(service, target);
-            } else {
-                keep_as(service, source, target);
-            }
+        let is_explained = if mount.is_bind {
+            self.explain_lost_path(draft, entry, mount)
+        } else {
+            self.explain_lost_assets(draft, source)
+        };
+        if is_explained {
+            return mount.node.mark();
+        }
+        if !data::can_be_mounted(target) {
             return;
         }
-
-        let is_committed = project.has(source) || !project.content_of(source).is_empty();
-        let is_file = matches(r"[^/.]\.\w+$", target);
-        let is_system =
-            matches("^/(etc|dev|sys|proc|run|var/run|lib|usr/(src|bin|lib))(/|$)", source);
-        let context = entry.built.as_ref().map(|built| &built.build.context);
-        let is_in_image = context
-            .zip(project.locate(source))
-            .is_some_and(|(context, it)| it.starts_with(context.as_str()));
-        if matches("^/etc/(localtime|timezone)$", source) {
-            draft.skip(format!("{}.volumes: {source}; set env.TZ", entry.name));
-        } else if is_committed && is_in_image {
-            let has_files = entry
-                .built
-                .as_ref()
-                .is_some_and(|it| matches(r"(?i)^(COPY|ADD) +[^-]|--chown", &it.text));
-            if has_files {
-                draft.skip(format!(
-                    "{}.volumes: {source}, because the image has the code",
-                    entry.name
-                ));
-            } else {
-                draft.check(format!(
-                    "{source} is not mounted: let the Dockerfile COPY it to {target}"
-                ));
-            }
-        } else if matches(r"\.(db|sqlite3?)$", target) {
-            draft.check(data::not_kept(target));
-        } else if is_committed || is_file || is_system || mount.is_read_only {
-            draft.check(format!(
-                "{source} is not mounted in {}: use an image that contains {target}",
-                entry.name
-            ));
+        if source.is_empty() {
+            data::keep_volume(service, target);
         } else {
             keep_as(service, source.trim_start_matches(['.', '/', '~']), target);
         }
+        ["type", "source", "target"].iter().for_each(|key| mount.node[key].mark());
+    }
+
+    /// Returns whether the volume only passed assets to a proxy, and says so.
+    fn explain_lost_assets(&self, draft: &mut Draft, volume: &str) -> bool {
+        let mut of_proxies = self.proxies.all.iter().flat_map(|proxy| proxy.entry.mounts());
+        let is_lost =
+            matches("static|assets|public", volume) && of_proxies.any(|it| it.source == volume);
+        if is_lost {
+            draft.skip(format!("the volume {volume}: it would keep the first release's assets"));
+        }
+        is_lost
+    }
+
+    /// Returns whether a mounted path is something other than data, and says what becomes of it.
+    fn explain_lost_path(&self, draft: &mut Draft, entry: &Entry<'_>, mount: &Mount<'_>) -> bool {
+        let Mount { source, target, .. } = *mount;
+        let name = entry.name;
+        let is_committed = self.project.has(source) || !self.project.content_of(source).is_empty();
+        let is_file = matches(r"[^/.]\.\w+$", target);
+        let is_system =
+            matches("^/(etc|dev|sys|proc|run|var/run|lib|usr/(src|bin|lib))(/|$)", source);
+        let path = self.project.locate(source);
+        let image = entry.built.as_ref().filter(|image| {
+            is_committed && path.is_some_and(|path| path.starts_with(&image.build.context))
+        });
+
+        if matches("^/etc/(localtime|timezone)$", source) {
+            draft.skip(format!("{name}.volumes: {source}; set env.TZ"));
+        } else if image.is_some_and(|it| matches(r"(?i)^(COPY|ADD) +[^-]|--chown", &it.text)) {
+            draft.skip(format!("{name}.volumes: {source}, because the image has the code"));
+        } else if image.is_some() {
+            draft.check(format!("{source} is not mounted: let the Dockerfile COPY it to {target}"));
+        } else if matches(r"\.(db|sqlite3?)$", target) {
+            draft.check(data::not_kept(target));
+        } else if is_committed || is_file || is_system || mount.node["read_only"].is_true() {
+            draft.check(format!(
+                "{source} is not mounted in {name}: use an image that contains {target}"
+            ));
+        } else {
+            return false;
+        }
+        true
+    }
+}
+
+/// The value that says how many containers a service has.
+pub fn replicas(keys: &Node) -> &Node {
+    either(&keys["deploy"]["replicas"], &keys["scale"])
+}
+
+fn either<'n>(preferred: &'n Node, other: &'n Node) -> &'n Node {
+    if preferred.is_null() { other } else { preferred }
+}
+
+fn has_port(service: &Service, port: &Port<'_>) -> bool {
+    port.protocol == "tcp" && service.ports.values().any(|own| *own == Some(port.number))
+}
+
+/// Tells the user that those of `ports` which Compose published are not published.
+fn skip_published(draft: &mut Draft, entry: &Entry<'_>, ports: &[&Port<'_>], why: &str) {
+    let mut all = BTreeSet::new();
+    for port in ports.iter().filter(|port| port.reach != Reach::Exposed) {
+        port.node.mark();
+        all.insert((port.number, port.protocol));
+    }
+    let name =
+        |(number, protocol): &(u16, &str)| format!("{number}/{protocol}").replace("/tcp", "");
+    let mut names = Vec::from_iter(all.iter().take(PORTS_MAX).map(name)).join(", ");
+    if all.len() > PORTS_MAX {
+        names += &format!(" and {} more", all.len() - PORTS_MAX);
+    }
+    if !all.is_empty() {
+        draft.skip(format!("{}.ports: {names}, because {why}", entry.name));
     }
 }
 
 /// Keeps `target` in the data directory `name`, which other services may share.
 fn keep_as(service: &mut Service, name: &str, target: &str) {
-    if !data::can_be_mounted(target) || data::is_built(target) {
+    if data::is_built(target) {
         return data::keep_volume(service, target);
     }
-    let path = Some(target.trim_end_matches('/').to_owned());
-    service.data.retain(|_, other| *other != path);
     let name = name_from(name);
     let is_taken = service.data.contains_key(&name);
-    service.data.insert(if is_taken { name_from(target) } else { name }, path);
+    service.data.insert(if is_taken { name_from(target) } else { name }, Some(target.to_owned()));
 }
 
-fn aliases(entry: &Entry) -> Vec<String> {
-    let networks = entry.keys["networks"].as_object().into_iter().flat_map(|it| it.values());
-    let listed = networks.flat_map(|network| items(&network["aliases"]));
-    listed
-        .chain([&entry.keys["container_name"], &entry.keys["hostname"]])
-        .filter_map(scalar)
-        .collect()
-}
-
-fn convert_command(draft: &mut Draft, entry: &Entry, service: &mut Service) {
-    let command = entry.words("command").unwrap_or_default();
-    if let Some(entry_point) = entry.words("entrypoint") {
+fn convert_command(draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
+    let command = entry.command.clone().unwrap_or_default();
+    if let Some(entry_point) = entry.entry_point() {
         let all = [entry_point, command].concat();
         service.command = procfile::command_of_words(draft, service, &all);
-        return;
+    } else {
+        service.args = procfile::command_of_words(draft, service, &command);
+        // A shell that fills in secrets needs the program, which the entry point would have added.
+        let has_shell = service.args.len() == 3 && service.args[2].starts_with("exec \"-");
+        if let Some(store) = entry.store()
+            && has_shell
+        {
+            let all = [vec![store.program.to_owned()], command].concat();
+            service.args = procfile::command_of_words(draft, service, &all);
+        }
     }
-    service.args = procfile::command_of_words(draft, service, &command);
-    // A shell that fills in secrets needs the program, which the entry point would have added.
-    let has_shell = service.args.len() == 3 && service.args[2].starts_with("exec \"-");
-    if let Some(store) = entry.store()
-        && has_shell
-    {
-        let all = [vec![store.program.to_owned()], command].concat();
-        service.args = procfile::command_of_words(draft, service, &all);
+    // A pipeline file cannot say that the image's command is to be dropped.
+    if !service.command_line().is_empty() {
+        entry.keys["entrypoint"].mark();
+        entry.keys["command"].mark();
     }
 }
 
-fn convert_health_check(draft: &mut Draft, entry: &Entry, service: &mut Service) {
-    let words: Vec<String> =
-        items(&entry.keys["healthcheck"]["test"]).iter().filter_map(scalar).collect();
+fn convert_health_check(draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
+    let check = &entry.keys["healthcheck"];
+    let words = if check["disable"].is_true() { Vec::new() } else { check["test"].texts() };
     let line = words.join(" ");
+    if !words.is_empty() {
+        check["test"].mark();
+    }
     if !service.ports.is_empty() {
         match listening::path_in_health_check(&line) {
             Some(path) => service.probe.declare(path),
@@ -313,59 +417,68 @@ fn convert_health_check(draft: &mut Draft, entry: &Entry, service: &mut Service)
         return;
     }
 
-    if !secrets_in(&draft.secrets.conceal(&service.name, &line)).is_empty() {
+    if has_secrets(&draft.secrets.conceal(&service.name, &line)) {
         return draft.skip(format!("{}.healthcheck: it contains a secret", entry.name));
     }
-    service.probe.command = match words.split_first() {
-        Some((kind, rest)) if kind == "CMD" => rest.iter().map(|word| literal(word)).collect(),
-        Some((kind, rest)) if kind == "CMD-SHELL" => crate::text::shell(&rest.join(" ")),
-        Some((script, [])) if script != "NONE" => crate::text::shell(script),
-        _ => Vec::new(),
-    };
+    match words.split_first() {
+        Some((&"CMD", rest)) => service.probe.command = rest.iter().map(|it| literal(it)).collect(),
+        Some((&"CMD-SHELL", rest)) => service.probe.command = shell(&rest.join(" ")),
+        Some((&"NONE", _)) | None => {}
+        Some(_) => draft.skip(format!("{}.healthcheck: it begins with no `CMD`", entry.name)),
+    }
 }
 
-fn convert_limits(entry: &Entry, service: &mut Service) {
-    let keys = &entry.keys;
+fn convert_limits(keys: &Node, service: &mut Service) {
     let limits = &keys["deploy"]["resources"]["limits"];
-    let either = |one: &Value, other: &Value| {
-        scalar(one).or(scalar(other)).unwrap_or_default().to_uppercase()
+    let mut limit = |key: &'static str, node: &Node, convert: fn(&str) -> Option<String>| {
+        service.other.extend(node.convert(convert).map(|value| (key, value)));
     };
+    limit("limits.memory", either(&limits["memory"], &keys["mem_limit"]), memory);
+    limit("limits.cpu", either(&limits["cpus"], &keys["cpus"]), |text| {
+        let cpus: f64 = text.parse().ok()?;
+        (0.01..=1024.0).contains(&cpus).then(|| format!("{cpus:.2}"))
+    });
+    limit("limits.pids", either(&limits["pids"], &keys["pids_limit"]), |text| {
+        let pids: u32 = text.parse().ok()?;
+        (1..=1 << 20).contains(&pids).then(|| pids.to_string())
+    });
+}
 
-    if let Some(size) =
-        capture(r"\A([1-9]\d+M|[1-9]\d*G)I?B?\z", &either(&limits["memory"], &keys["mem_limit"]))
-    {
-        service.other.insert("limits.memory", string(&format!("{size}iB")));
-    }
-    let cpus = either(&limits["cpus"], &keys["cpus"]).parse().unwrap_or(0.0_f64);
-    if (0.01..=1024.0).contains(&cpus) {
-        service.other.insert("limits.cpu", format!("{cpus:.2}"));
-    }
-    let signal = either(&keys["stop_signal"], &Value::Null);
-    if let Some(signal) = capture(r"\A(?:SIG)?(TERM|INT|QUIT|HUP|USR1|USR2|WINCH|KILL)\z", &signal)
-    {
-        service.other.insert("stop.signal", string(&signal));
-    }
+/// A number of bytes as a size of a pipeline file, which is rounded up to whole mebibytes.
+fn memory(bytes: &str) -> Option<String> {
+    let mebibytes = bytes.parse::<u64>().ok()?.div_ceil(1 << 20);
+    let size = match mebibytes {
+        _ if !(4..=16 << 20).contains(&mebibytes) => return None,
+        _ if mebibytes.is_multiple_of(1024) => format!("{}GiB", mebibytes / 1024),
+        _ => format!("{mebibytes}MiB"),
+    };
+    Some(string(&size))
+}
+
+fn convert_start_and_stop(entry: &Entry<'_>, service: &mut Service) {
+    let keys = entry.keys;
+    let milliseconds = |text: &str| text.strip_suffix("ms")?.parse::<u64>().ok();
+    let start = keys["healthcheck"]["start_period"]
+        .convert(|text| timeout(milliseconds(text)?.saturating_add(START_TIMEOUT_MS)));
+    service.other.extend(start.map(|start| ("health.start_timeout", start)));
+
+    // An instance that ends is always started again.
+    keys["restart"].convert(|policy| ["always", "unless-stopped"].contains(&policy).then_some(()));
+
+    let signals = r"\A(?:SIG)?(TERM|INT|QUIT|HUP|USR1|USR2|WINCH|KILL)\z";
+    let signal = keys["stop_signal"].convert(|text| capture(signals, &text.to_uppercase()));
+    service.other.extend(signal.map(|signal| ("stop.signal", string(&signal))));
     // A store keeps the default, because a short timeout would kill it while it saves.
-    let timeout = scalar(&keys["stop_grace_period"]).unwrap_or_default();
-    if matches(r"\A([1-5]?\dm)?([1-9]\d{0,2}s)?\z", &timeout)
-        && timeout.starts_with(|c| c != '0')
-        && entry.store().is_none()
-    {
-        service.other.insert("stop.timeout", string(&timeout));
+    if entry.store().is_none() {
+        let stop = keys["stop_grace_period"].convert(|text| timeout(milliseconds(text)?));
+        service.other.extend(stop.map(|stop| ("stop.timeout", stop)));
     }
 }
 
-fn report_other_keys(draft: &mut Draft, entry: &Entry) {
-    let mut keys = Vec::new();
-    for (prefix, table) in
-        [("", &entry.keys), ("build.", &entry.keys["build"]), ("deploy.", &entry.keys["deploy"])]
-    {
-        keys.extend(
-            table.as_object().into_iter().flatten().map(|(key, _)| format!("{prefix}{key}")),
-        );
-    }
-    keys.retain(|key| !matches(UNDERSTOOD, key));
-    if !keys.is_empty() {
-        draft.skip(format!("these keys of {}: {}", entry.name, keys.join(", ")));
-    }
+/// A timeout of a pipeline file. None if the file allows none of this length.
+fn timeout(milliseconds: u64) -> Option<String> {
+    let units = [(60_000, "m"), (1000, "s"), (1, "ms")];
+    let (size, unit) = units.into_iter().find(|(size, _)| milliseconds.is_multiple_of(*size))?;
+    let is_allowed = (100..=TIMEOUT_MS_MAX).contains(&milliseconds);
+    is_allowed.then(|| string(&format!("{}{unit}", milliseconds / size)))
 }

@@ -1,58 +1,72 @@
-//! Reads the keys of one service of a Compose file. It does not know what becomes of the service.
-
-use serde_json::Value;
+//! Reads the keys of one service of a Compose file. It does not know what becomes of the service,
+//! and so marks no value as used.
 
 use super::super::dockerfile::Image;
-use crate::{
-    stores::Store,
-    text::{capture, matches},
-};
+use crate::{formats::node::Node, stores::Store};
 
-/// A service of a Compose file, with its variables filled in.
-pub struct Entry {
-    pub name: String,
-    pub keys: Value,
+/// A service of a Compose file.
+pub struct Entry<'m> {
+    pub name: &'m str,
+    pub keys: &'m Node,
     /// What its `build` makes.
     pub built: Option<Image>,
+    /// The image that it runs if it builds none.
+    pub ready_image: Option<String>,
+    /// The words of `command`. None if the image's own command runs.
+    pub command: Option<Vec<String>>,
+    /// The items of `ports`, and then those of `expose`.
+    pub ports: Vec<Port<'m>>,
+}
+
+/// A port of a container.
+pub struct Port<'m> {
+    pub number: u16,
+    pub protocol: &'m str,
+    pub reach: Reach,
+    pub node: &'m Node,
+}
+
+/// Who reaches a port under Compose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// Only other services.
+    Exposed,
+    /// It is published, but on one address, such as that of loopback, or on a closed network.
+    Limited,
+    /// Whoever reaches the machine.
+    Public,
 }
 
 /// An item of `volumes`.
-pub struct Mount {
+pub struct Mount<'m> {
     /// A volume's name or a path. Empty for a volume without a name.
-    pub source: String,
-    pub target: String,
-    pub is_read_only: bool,
-}
-
-impl Mount {
+    pub source: &'m str,
+    pub target: &'m str,
     /// Whether the source is a path of the machine.
-    pub fn is_bind(&self) -> bool {
-        self.source.starts_with(['.', '/', '~'])
-    }
+    pub is_bind: bool,
+    pub node: &'m Node,
 }
 
-/// A text, a number or a boolean as text.
-pub fn scalar(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
-        _ => None,
+impl<'m> Entry<'m> {
+    /// The service `name` of the model's `content`.
+    pub fn new(content: &'m Node, name: &'m str, built: Option<Image>) -> Self {
+        let keys = &content["services"][name];
+        let is_closed = has_closed_networks(keys, &content["networks"]);
+        let published = keys["ports"].items().iter().filter_map(|it| published_port(it, is_closed));
+        let exposed = keys["expose"].items().iter().filter_map(exposed_port);
+        Self {
+            name,
+            keys,
+            built,
+            ready_image: keys["image"].text().map(str::to_owned),
+            command: words(&keys["command"]),
+            ports: published.chain(exposed).collect(),
+        }
     }
-}
 
-/// The items of a list. A single value counts as a list of one.
-pub fn items(value: &Value) -> &[Value] {
-    match value {
-        Value::Array(items) => items,
-        Value::Null => &[],
-        one => std::slice::from_ref(one),
-    }
-}
-
-impl Entry {
     /// The image that the service runs without building it.
     pub fn image(&self) -> Option<&str> {
-        if self.built.is_some() { None } else { self.keys["image"].as_str() }
+        if self.built.is_some() { None } else { self.ready_image.as_deref() }
     }
 
     /// That image, or the one on which its build is based.
@@ -66,67 +80,103 @@ impl Entry {
         Store::of_image(self.base())
     }
 
-    /// The words of `command` or `entrypoint`. None if the key is missing.
-    pub fn words(&self, key: &str) -> Option<Vec<String>> {
-        match &self.keys[key] {
-            Value::String(line) => Some(shlex::split(line).unwrap_or_else(|| vec![line.clone()])),
-            // `[""]` is a way to say that there is no entry point.
-            Value::Array(words) => {
-                Some(words.iter().filter_map(scalar).skip_while(String::is_empty).collect())
-            }
-            _ => None,
-        }
+    /// The words of `entrypoint`. None if the image's own entry point runs.
+    pub fn entry_point(&self) -> Option<Vec<String>> {
+        words(&self.keys["entrypoint"])
     }
 
     /// The entry point and the command in one line.
     pub fn command_line(&self) -> String {
-        let words = ["entrypoint", "command"].into_iter().filter_map(|key| self.words(key));
-        words.flatten().collect::<Vec<_>>().join(" ")
+        let parts = [self.entry_point(), self.command.clone()];
+        parts.into_iter().flatten().flatten().collect::<Vec<_>>().join(" ")
     }
 
-    /// The container's TCP ports in `ports` or `expose`.
-    pub fn ports(&self, key: &str) -> Vec<u16> {
-        let port = |item: &Value| {
-            let text = scalar(item).or(scalar(&item["target"]))?;
-            let is_udp = item["protocol"] == "udp";
-            let port = capture(r"(?:^|:)(\d+)(?:/tcp)?$", &text)?.parse().ok()?;
-            (port > 0 && !is_udp).then_some(port)
-        };
-        items(&self.keys[key]).iter().filter_map(port).collect()
+    /// The TCP ports that have one of `reaches`.
+    pub fn tcp_ports(&self, reaches: &[Reach]) -> Vec<u16> {
+        let is_wanted = |port: &&Port<'_>| port.protocol == "tcp" && reaches.contains(&port.reach);
+        self.ports.iter().filter(is_wanted).map(|port| port.number).collect()
     }
 
-    /// Whether other machines reach a port of the service.
-    pub fn is_published(&self) -> bool {
-        let is_local =
-            |item: &Value| matches(r#"127\.0\.0\.1|localhost|\[::1\]"#, &item.to_string());
-        items(&self.keys["ports"]).iter().any(|item| !is_local(item))
+    /// The TCP ports in `ports`, on whatever address.
+    pub fn published_ports(&self) -> Vec<u16> {
+        self.tcp_ports(&[Reach::Public, Reach::Limited])
     }
 
-    /// Whether labels ask a proxy to publish the service.
+    /// Whether labels or variables ask a proxy to publish the service.
     pub fn has_route(&self) -> bool {
-        matches(r#"traefik\.http|"caddy""#, &self.keys["labels"].to_string())
+        let is_route = |key: &str| key.starts_with("traefik.http") || key.starts_with("caddy");
+        let labels = [&self.keys["labels"], &self.keys["deploy"]["labels"]];
+        labels.iter().flat_map(|labels| labels.entries()).any(|(key, _)| is_route(key))
             || !self.keys["environment"]["VIRTUAL_HOST"].is_null()
     }
 
-    /// The condition on which this service waits for `other`. Null if the key has none.
-    pub fn dependency(&self, other: &str) -> Option<&Value> {
-        self.keys["depends_on"].get(other).map(|dependency| &dependency["condition"])
+    /// The condition on which this service waits for `other`.
+    pub fn dependency(&self, other: &str) -> Option<&str> {
+        self.keys["depends_on"][other]["condition"].text()
     }
 
-    /// The items of `volumes`, without temporary file systems.
-    pub fn mounts(&self) -> Vec<Mount> {
-        let mount = |item: &Value| {
-            let Some(text) = item.as_str() else {
-                let source = item["source"].as_str().unwrap_or_default().to_owned();
-                let target = item["target"].as_str()?.to_owned();
-                let mount = Mount { source, target, is_read_only: item["read_only"] == true };
-                return (item["type"] != "tmpfs").then_some(mount);
-            };
-            let (source, rest) = text.split_once(':').unwrap_or(("", text));
-            let (target, options) = rest.split_once(':').unwrap_or((rest, ""));
-            let is_read_only = options.split(',').any(|option| option == "ro");
-            Some(Mount { source: source.to_owned(), target: target.to_owned(), is_read_only })
-        };
-        items(&self.keys["volumes"]).iter().filter_map(mount).collect()
+    /// The other names by which services reach it.
+    pub fn aliases(&self) -> Vec<&'m str> {
+        let listed = self.keys["networks"].entries().flat_map(|(_, it)| it["aliases"].texts());
+        listed
+            .chain(self.keys["container_name"].text())
+            .chain(self.keys["hostname"].text())
+            .collect()
     }
+
+    /// Its variables, as lines of `NAME=VALUE`.
+    pub fn environment_lines(&self) -> String {
+        let line =
+            |(name, value): (&str, &Node)| format!("{name}={}\n", value.text().unwrap_or(""));
+        self.keys["environment"].entries().map(line).collect()
+    }
+
+    /// The volumes and the mounted paths.
+    pub fn mounts(&self) -> Vec<Mount<'m>> {
+        let mount = |node: &'m Node| {
+            let kind = node["type"].text().filter(|kind| ["bind", "volume"].contains(kind))?;
+            let source = node["source"].text().unwrap_or_default();
+            Some(Mount { source, target: node["target"].text()?, is_bind: kind == "bind", node })
+        };
+        self.keys["volumes"].items().iter().filter_map(mount).collect()
+    }
+}
+
+fn words(command: &Node) -> Option<Vec<String>> {
+    if command.is_null() {
+        return None;
+    }
+    // `[""]` is a way to say that there is no entry point.
+    Some(command.texts().into_iter().skip_while(|it| it.is_empty()).map(str::to_owned).collect())
+}
+
+/// Whether Docker publishes none of the service's ports, whatever `ports` says.
+fn has_closed_networks(keys: &Node, networks: &Node) -> bool {
+    let mut names: Vec<&str> = keys["networks"].entries().map(|(name, _)| name).collect();
+    if names.is_empty() {
+        names.push("default");
+    }
+    let is_closed =
+        |name: &str| networks[name]["internal"].is_true() || networks[name]["internal"].is_open;
+    keys["network_mode"].text() == Some("none") || names.into_iter().all(is_closed)
+}
+
+fn published_port(node: &Node, is_closed: bool) -> Option<Port<'_>> {
+    let is_everywhere = matches!(node["host_ip"].text(), None | Some("" | "0.0.0.0" | "::"));
+    // A concealed value may well be an address together with a port.
+    let is_known = !crate::secrets::has_secrets(node["published"].text().unwrap_or_default());
+    let is_public = is_everywhere && is_known && !is_closed;
+    Some(Port {
+        number: node["target"].text()?.parse().ok().filter(|number| *number > 0)?,
+        protocol: node["protocol"].text()?,
+        reach: if is_public { Reach::Public } else { Reach::Limited },
+        node,
+    })
+}
+
+fn exposed_port(node: &Node) -> Option<Port<'_>> {
+    let text = node.text()?;
+    let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+    let number = number.parse().ok().filter(|number| *number > 0)?;
+    Some(Port { number, protocol, reach: Reach::Exposed, node })
 }
