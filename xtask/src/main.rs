@@ -6,6 +6,7 @@
 mod bench;
 mod buildah;
 mod chaos;
+mod conda;
 mod demo;
 mod dist;
 mod fuzz_api;
@@ -14,7 +15,6 @@ mod judge;
 mod mutants;
 mod parts;
 mod product;
-mod seaweed;
 mod setup;
 mod simulate;
 mod skips;

@@ -3,7 +3,7 @@
 
 use std::{env, fs};
 
-use crate::{seaweed, setup};
+use crate::{conda, setup};
 
 /// The tests that need root, as a filter of nextest.
 const NEED_ROOT: &str = "binary(agent) | binary(attempts) | binary(sandbox) | binary(system) \
@@ -14,9 +14,6 @@ const NEED_ROOT: &str = "binary(agent) | binary(attempts) | binary(sandbox) | bi
 /// The tests that need Landlock's rules for ports.
 const NEED_PORT_RULES: &str =
     "test(service_cannot_read_signal_trace) | test(service_that_is_granted_more)";
-
-/// The tests that need a real S3 server.
-const NEED_SEAWEED: &str = "test(from_seaweedfs)";
 
 /// Tests that are left out.
 pub struct Skipped {
@@ -31,16 +28,16 @@ pub fn of_this_machine() -> Vec<Skipped> {
     if env::var_os("CI").is_some() {
         return Vec::new();
     }
-    if !setup::is_root() {
-        return vec![Skipped { filter: NEED_ROOT, need: "root" }];
-    }
-
     let mut skipped = Vec::new();
+    for program in conda::PROGRAMS.iter().filter(|program| program.find().is_none()) {
+        skipped.push(Skipped { filter: program.tests, need: program.title });
+    }
+    if !setup::is_root() {
+        skipped.push(Skipped { filter: NEED_ROOT, need: "root" });
+        return skipped;
+    }
     if !has_port_rules(&fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default()) {
         skipped.push(Skipped { filter: NEED_PORT_RULES, need: "Linux 6.7" });
-    }
-    if seaweed::program().is_none() {
-        skipped.push(Skipped { filter: NEED_SEAWEED, need: "SeaweedFS" });
     }
     skipped
 }

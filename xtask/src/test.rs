@@ -5,10 +5,10 @@ use std::{env, ffi::OsString, fs, path, process::Command};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    Usage, buildah,
+    Usage, buildah, conda,
     parts::{PARTS, Part, Work},
     product::{self, RocksDbBuilds, SELECTION},
-    seaweed, setup, simulate,
+    setup, simulate,
     skips::{self, Skipped},
     steps::{self, Steps},
     times, tools, ui, upgrade, vm,
@@ -34,7 +34,7 @@ pub fn set_up(tier: Tier) -> Result<()> {
     setup::run(if tier == Tier::Full { setup::Purpose::FullTest } else { setup::Purpose::Test })?;
     if tier == Tier::Full {
         buildah::install()?;
-        seaweed::install()?;
+        conda::PROGRAMS.iter().try_for_each(conda::Program::install)?;
     }
     ui::install()?;
     tools::install(tools::OF_TESTS)
@@ -135,7 +135,9 @@ fn nextest(part: &Part) -> Result<Command> {
     let line = format!("{NEXTEST_RUN} {SELECTION} {} --no-fail-fast", part.targets());
     let mut command = steps::cargo_without_ccache(&line)?;
     command.args(["-E", &format!("({}){left_out}", part.filter())]);
-    command.envs(seaweed::program().map(|program| (seaweed::VARIABLE, program)));
+    for program in &conda::PROGRAMS {
+        command.envs(program.find().map(|path| (program.variable, path)));
+    }
     Ok(command)
 }
 

@@ -7,6 +7,7 @@ mod habits;
 mod languages;
 mod launch;
 mod malformed;
+mod reading;
 mod safety;
 mod sharing;
 
