@@ -60,8 +60,8 @@ pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
 fn is_exempt(source: &Source) -> bool {
     let defines_kinds = source.file.starts_with(MODEL_FOLDER)
         && source.module.iter().any(|module| EXEMPT.contains(&module.as_str()));
-    // The keys of the pipeline file only look like kinds, as `build.image` does.
-    defines_kinds || source.crate_name == "pipeline-file"
+    // The keys of pipeline files and Compose files only look like kinds, as `build.image` does.
+    defines_kinds || ["pipeline-file", "init"].contains(&source.crate_name.as_str())
 }
 
 fn is_kind(text: &str) -> bool {

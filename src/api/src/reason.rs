@@ -204,7 +204,7 @@ pub fn block(reason: &BlockReason) -> String {
         }
         BlockReason::Restart => "targets are restarting in this environment".to_owned(),
         BlockReason::Withdrawal { rollout } => {
-            format!("the release of {rollout} is withdrawn for a moment, to see whether that helps")
+            format!("failures rose with the release of {rollout}, which is being tested")
         }
         BlockReason::Window { name, until } => {
             format!("the environment is in its freeze window {name} until {}", utc_text(until.0))

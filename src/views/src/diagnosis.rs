@@ -32,6 +32,9 @@ fn summary(cause: &Cause) -> String {
             format!("{} {verb} not answer", reason::targets(targets))
         }
         Cause::TargetFails(target) => format!("the trouble seems to be that of {target} itself"),
+        Cause::TargetStalls(target) => {
+            format!("{target} stalls, for both releases; look at its load, memory and disks")
+        }
         Cause::Reboot => format!("a target has just rebooted; {ENDS_SOON}"),
         Cause::Accessory { accessory, trouble } => {
             format!("its accessory {} {}", accessory.pipeline, of_accessory(trouble))
@@ -65,9 +68,14 @@ fn summary(cause: &Cause) -> String {
         Cause::RollbackMadeWorse(left) => format!("{left} did better, until a rollback left it"),
         Cause::Unexplained => "no deploy, machine or accessory explains the failures".to_owned(),
 
-        Cause::WithdrawalRunning(rollout) => {
-            format!("users are back on the release before {rollout}, to see whether that helps")
+        Cause::WithdrawalRunning { release, migration: None } => {
+            format!("{release} is being tested by taking its users off it; wait for the result")
         }
+        Cause::WithdrawalRunning { release, migration: Some(migration) } => format!(
+            "the failures began with {}; a test shows within a minute whether they end without \
+             {release}",
+            named(migration)
+        ),
         Cause::OutageElsewhere(release) => {
             format!("the failures went on without {release}, so their cause is elsewhere")
         }

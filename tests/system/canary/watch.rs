@@ -177,6 +177,19 @@ mod full {
     }
 
     #[test]
+    fn two_broken_releases_at_night_go_back_to_the_last_one_that_had_users() {
+        require_root();
+        let (dev, mut shop) = Shop::starting_with(GOOD);
+        shop.deploy(&dev, BROKEN, "");
+        shop.deploy(&dev, BROKEN, "");
+
+        let users = users(dev.gateway);
+        dev.wait_until("it is rolled back", |dev| deployment(dev)["stable"] == "shop@1");
+        assert_all_get(&dev, &users, "shop 1");
+        users.stop();
+    }
+
+    #[test]
     fn shared_outage_does_not_stop_a_blue_green_deploy() {
         require_root();
         let (dev, mut shop) = Shop::on_targets(1);

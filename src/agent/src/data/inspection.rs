@@ -135,7 +135,8 @@ impl Search {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             wal => Some(wal?),
         };
-        let Fingerprint { schema, applied, contents } = Database::open(file, wal, &self.allowance)?.fingerprint()?;
+        let Fingerprint { schema, applied, contents } =
+            Database::open(file, wal, &self.allowance)?.fingerprint()?;
         let line = |digest: Digest| format!("{name} {digest}");
         self.schemas.extend(schema.map(line));
         self.applied.extend(applied.map(line));

@@ -78,6 +78,7 @@ impl Rules<'_> {
             self.of_connections(),
             self.of_exceptions(),
             self.of_names(),
+            self.of_destinations(),
         ];
         lines.extend(rules.iter().flatten().map(|rule| format!("add rule ip {table} {rule}")));
         lines.join("\n") + "\n"
@@ -185,6 +186,25 @@ impl Rules<'_> {
                 }
             }
         }
+        rules
+    }
+
+    /// Refuses a connection that was translated to an address to which no name leads any more.
+    fn of_destinations(&self) -> Vec<String> {
+        let destinations = self.names.values().flat_map(|names| names.values());
+        let addresses = destinations.flat_map(|it| it.ports.values().flatten().copied());
+        let pairs = addresses.filter(SocketAddr::is_ipv4).map(|address| {
+            let address = self.final_destination(address);
+            format!("{} . {}", address.ip(), address.port())
+        });
+        let pairs = Vec::from_iter(BTreeSet::from_iter(pairs));
+
+        let mut rules = Vec::new();
+        if !pairs.is_empty() {
+            let pairs = pairs.join(", ");
+            rules.push(format!("still_named ip daddr . tcp dport {{ {pairs} }} return"));
+        }
+        rules.push("still_named goto refuse".to_owned());
         rules
     }
 

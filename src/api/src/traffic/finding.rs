@@ -45,8 +45,14 @@ pub fn sentence(finding: &Finding, Compared { new, old, .. }: &Compared) -> Stri
             "failures went on without {new}, so look for an outage or a surge: {with_old} \
              without it"
         ),
+        FindingKind::OldIsUntried => format!(
+            "failures went on with the release before {new}, which had no users either, so {old} \
+             is tried next"
+        ),
         FindingKind::TooFewRequests => {
-            format!("{new} was withdrawn, but too few of the failing requests came again to learn from that")
+            format!(
+                "{new} was withdrawn, but too few of the failing requests came again to learn from that"
+            )
         }
         FindingKind::MigrationBlocks => {
             format!("while {migration} ran, requests failed or hung: {with_old}")
@@ -152,6 +158,7 @@ pub fn cause_of(name: &str) -> &str {
         "elsewhere" | "old-is-no-better" => {
             "the failures went on without it, so look for an outage or a surge"
         }
+        "old-is-untried" => "the release before it fails too, and had no users either",
         "too-few-requests" => "too few requests came to compare the releases",
         "old-is-worse" | "old-did-worse" => "the old release does worse",
         "rollback-is-worse" => "the rollback made things worse",

@@ -12,7 +12,8 @@ use std::{
 use parking_lot::Mutex;
 
 use swell_analysis::{
-    Class, Coverage, Ending, Familiarity, Observation, Profile, Quota, Recent, Route, Source, Sources, Totals,
+    Class, Coverage, Ending, Familiarity, Observation, Profile, Quota, Recent, Route, Source,
+    Sources, Totals,
 };
 use swell_system::clock::unix_ms;
 use swell_values::{ids::ReleaseId, service::ServiceKey, units::Millis};

@@ -196,7 +196,7 @@ async fn deployment_that_fails_its_users_is_degraded_and_says_how_to_roll_back()
     let recent = RecentTraffic {
         timeline: Default::default(),
         has_users: false,
-serves_what_failed: None,
+        serves_what_failed: None,
         service,
         release: "shop@2".parse().ok(),
         totals: totals(471, 245),

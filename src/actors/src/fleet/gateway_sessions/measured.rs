@@ -250,7 +250,7 @@ mod tests {
         let of = |number| RecentTraffic {
             timeline: Default::default(),
             has_users: false,
-serves_what_failed: None,
+            serves_what_failed: None,
             service: service.clone(),
             release: format!("shop@{number}").parse().ok(),
             totals: Default::default(),

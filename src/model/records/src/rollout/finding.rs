@@ -52,6 +52,8 @@ pub enum FindingKind {
     JumpedAtSwitch,
     /// They went on without the new release.
     Elsewhere,
+    /// The same, but the old release had not served users either, so an earlier one is tried.
+    OldIsUntried,
     /// The old release got too few of the requests that had failed.
     TooFewRequests,
     /// Requests fail or hang while the migration runs.

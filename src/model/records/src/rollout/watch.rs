@@ -27,6 +27,10 @@ pub struct Watch {
     /// The release that ran before. After a rollback, the one that users went back to.
     pub old: ReleaseId,
     pub new: ReleaseId,
+    /// The release before `old`, if that one has not served users either. It takes the place of
+    /// `old` if both fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<ReleaseId>,
     /// The failures in the minute before the rollout, or those that a person has accepted since.
     pub usual: FailureRate,
     /// The same for the services that the deployment calls.
@@ -68,6 +72,7 @@ impl Watch {
             rollout,
             old,
             new,
+            fallback: None,
             usual: FailureRate::default(),
             usual_of_callees: FailureRate::default(),
             switched_at: None,

@@ -36,9 +36,11 @@ impl InstanceEvents {
         observation: &Observation,
     ) -> Result<(), TablesError> {
         let report = &observation.report;
-        let was_failing = before
-            .is_some_and(|before| before.progress.is_failing() && before.release == report.release);
-        if report.progress.is_failing() && !was_failing {
+        // A stall is the trouble of the machine, which the rollout reports as such.
+        let fails = |report: &Report| report.progress.is_failing() && !report.is_stalled();
+        let was_failing =
+            before.is_some_and(|before| fails(before) && before.release == report.release);
+        if fails(report) && !was_failing {
             self.append(context, EventKind::InstanceFailed, observation, None)?;
         }
 

@@ -6,7 +6,10 @@ use swell_records::{
     data::{DataRejection, TransferHold},
     rejection::{InvalidValue, Rejection, RuleError},
     restore::RestoreRejection,
-    rollout::{BlockReason, Deployment, Quarantined},
+    rollout::{
+        BlockReason, Deployment, Quarantined,
+        watch::{Watch, WatchPhase},
+    },
 };
 use swell_values::subject::Subject;
 
@@ -177,7 +180,12 @@ fn holds(deployment: &Deployment, next: Activity) -> Vec<Hold> {
         let refusal = Rejection::Restarting { environment: environment(), pipeline }.into();
         hold(Activity::RunningRestart, Impact::TakesOver, Some(BlockReason::Restart), refusal);
     }
-    if let Some((_, watch)) = deployment.withdrawal().zip(deployment.watch.as_ref()) {
+    // A deploy between two withdrawals would be compared with a release that is probably bad.
+    let is_tested = |watch: &&Watch| {
+        let has_returned = matches!(watch.phase, WatchPhase::Returned(_));
+        deployment.withdrawal().is_some() || has_returned && deployment.next.is_some()
+    };
+    if let Some(watch) = deployment.open_watch().filter(is_tested) {
         let blocked = BlockReason::Withdrawal { rollout: watch.rollout };
         let refusal = InvalidValue::RestartInWithdrawal {
             environment: deployment.environment.clone(),

@@ -4,7 +4,7 @@ use swell_records::{
     command::{Action, Command},
     rollout::{
         RolloutAction,
-        watch::{Depth, WatchStep, Withdrawal},
+        watch::{Depth, WatchPhase, WatchStep, Withdrawal},
     },
 };
 use swell_rules::rollout::watch::testing::{Fault, step_under};
@@ -47,7 +47,8 @@ impl History {
     /// Without faults, every withdrawal must end.
     pub(super) fn end_withdrawals(&mut self) -> Step {
         for deployment in state::deployments(&self.world.tables) {
-            if deployment.withdrawal().is_some()
+            let phase = deployment.open_watch().map(|watch| watch.phase);
+            if matches!(phase, Some(WatchPhase::Withdrawn(_) | WatchPhase::Returned(_)))
                 && let Some(step) = step_under(&self.world.tables, &deployment, Fault::None)
             {
                 self.lead(step)?;
@@ -68,6 +69,7 @@ impl History {
             WatchStep::RollBack(_) => "watch rolled back",
             WatchStep::GoBack(_) => "release in place went back",
             WatchStep::Finish => "probation ended",
+            WatchStep::Reconsider => return,
             WatchStep::GoForward(_) | WatchStep::Recover | WatchStep::KeepWarm => return,
         });
     }

@@ -213,7 +213,8 @@ impl RecentTotals {
             .0
             .entry((recent.service.pipeline.clone(), recent.service.environment.clone()))
             .or_default();
-        let RecentTraffic { totals, mut timeline, has_users, serves_what_failed, .. } = recent.clone();
+        let RecentTraffic { totals, mut timeline, has_users, serves_what_failed, .. } =
+            recent.clone();
         if timeline.is_empty() {
             timeline = Timeline::undated((&totals).into());
         }

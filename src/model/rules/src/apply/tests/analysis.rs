@@ -549,7 +549,7 @@ fn minute(release: &ReleaseId, errors: u64) -> RecentTotals {
     recent.add(&RecentTraffic {
         timeline: Default::default(),
         has_users: false,
-serves_what_failed: None,
+        serves_what_failed: None,
         service: "shop/production/web".parse().unwrap(),
         release: Some(release.clone()),
         totals,
@@ -640,7 +640,7 @@ fn minute_without_instances() -> RecentTotals {
     recent.add(&RecentTraffic {
         timeline: Default::default(),
         has_users: false,
-serves_what_failed: None,
+        serves_what_failed: None,
         service: "shop/production/web".parse().unwrap(),
         release: None,
         totals,

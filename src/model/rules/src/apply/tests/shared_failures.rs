@@ -149,11 +149,14 @@ fn bake_begins_again_with_a_new_round_and_goes_on_when_the_stall_ends() {
     world.ok(world.rollout(id).watched_for(Millis::from_secs(8)));
     world.ok(decided(&world, id, 8).action.unwrap());
     assert_eq!(world.rollout(id).elapsed, Millis(0));
-    assert_eq!(world.deployment().split.unwrap().rounds, rounds + 1);
 
     let canary = world.wave_targets(id).min().unwrap();
     world.report(canary, world.assigned(canary).as_ref(), Progress::Healthy, true);
+    world.ok(decided(&world, id, 1).action.unwrap());
     assert_eq!(decided(&world, id, 1).waits_for.unwrap().code(), "bake");
+    let split = world.deployment().split.unwrap();
+    assert_eq!(split.rounds, rounds + 1);
+    assert_ne!(split.weight(), swell_analysis::Weight::ZERO);
 }
 
 #[test]

@@ -27,7 +27,10 @@ use crate::{
     monitoring::{diagnosis::Cause, failure_rise::Rise},
     rollout::watch::testing::{Fault, Watcher, step_under},
     testing::*,
-    workload::flag::watch::next_flag_step,
+    workload::{
+        flag::watch::next_flag_step,
+        precedence::{Activity, allows},
+    },
 };
 
 const WORKER: &str = "[service.worker]\ncommand = ['bin/worker']";
@@ -279,7 +282,7 @@ fn migration_that_breaks_only_the_old_release_moves_everybody_forward() {
     deploy.world.complete(deploy.id);
     settle(&mut deploy);
     assert_eq!(steps(&mut deploy, Fault::None, 1), "recover");
-    assert_eq!(all_steps(&mut deploy, Fault::Release), "old-did-worse");
+    assert_eq!(all_steps(&mut deploy, Fault::Percent { old: 20, new: 20 }), "old-did-worse");
 }
 
 #[test]
@@ -340,6 +343,33 @@ fn old_release_that_did_worse_is_tried_again_once_the_new_one_fails_more() {
 
     assert_eq!(all_steps(&mut deploy, Fault::Percent { old: 20, new: 20 }), "old-did-worse");
     assert_eq!(steps(&mut deploy, Fault::Release, 5), format!("reconsider {CONVICTION}"));
+}
+
+/// Requests the deploy of a third release.
+fn push_again(deploy: &mut SecondDeploy) {
+    let release = deploy.world.release(3, &PipelineFile::parse(&text("")).unwrap());
+    deploy.world.ok(RolloutAction::Create {
+        environment: name("production"),
+        release,
+        purpose: Purpose::Deploy,
+        why: None,
+        if_plan: None,
+        force: false,
+        options: Default::default(),
+    });
+}
+
+#[test]
+fn deploy_waits_until_the_failures_have_had_time_to_come_back() {
+    for (fault, expected) in [(Fault::Release, "withdraw"), (Fault::Silence, "recover")] {
+        let mut deploy = completed(4, "");
+        assert_eq!(steps(&mut deploy, Fault::Release, 2), "withdraw return(failures-ended)");
+        push_again(&mut deploy);
+        let is_free = |deploy: &SecondDeploy| allows(&deploy.world.deployment(), Activity::Deploy);
+        assert!(!is_free(&deploy));
+        assert_eq!(steps(&mut deploy, fault, 1), expected);
+        assert_eq!(is_free(&deploy), fault == Fault::Silence);
+    }
 }
 
 #[test]

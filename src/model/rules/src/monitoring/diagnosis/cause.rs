@@ -19,6 +19,8 @@ pub enum Cause {
     TargetsAway(TargetSample),
     /// Instances fail on this target for a reason of its own, or while they work on most others.
     TargetFails(TargetName),
+    /// The probes of both releases time out on this target.
+    TargetStalls(TargetName),
     /// A target has just rebooted.
     Reboot,
     Accessory {
@@ -72,7 +74,10 @@ pub enum Cause {
     Unexplained,
 
     /// The watch over this rollout has taken users off its release, to see whether that helps.
-    WithdrawalRunning(RolloutId),
+    WithdrawalRunning {
+        release: ReleaseId,
+        migration: Option<Migration>,
+    },
     /// The failures went on while this release had no users.
     OutageElsewhere(ReleaseId),
     /// The migration broke the release `old`.
@@ -181,10 +186,10 @@ impl Cause {
             // A restart that is over explains less than a machine that is still away.
             Self::Accessory { trouble: AccessoryTrouble::Restarted, .. } | Self::Reboot => 3,
             Self::Transfer | Self::Accessory { .. } | Self::MigrationRunning { .. } => 1,
-            Self::TargetsAway(_) | Self::CalleeFails(_) => 2,
+            Self::TargetsAway(_) | Self::TargetStalls(_) | Self::CalleeFails(_) => 2,
             Self::MigrationBrokeBoth { .. } | Self::DataChanged { .. } => 4,
             Self::OldPassword | Self::Flag(_) => 4,
-            Self::WithdrawalRunning(_) | Self::RollbackRunning(_) | Self::MemoryKill(_) => 5,
+            Self::WithdrawalRunning { .. } | Self::RollbackRunning(_) | Self::MemoryKill(_) => 5,
             Self::TargetFails(_) | Self::RollbackMadeWorse(_) | Self::OutageElsewhere(_) => 6,
             Self::Release { .. } | Self::OldReleaseFails { .. } | Self::BothReleasesFail => 7,
             Self::OutageEnded | Self::NoInstance | Self::Unexplained => 9,

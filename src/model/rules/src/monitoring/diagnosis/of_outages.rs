@@ -39,6 +39,8 @@ pub(super) fn lasting<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, T
             .extend(trouble.map(|trouble| Cause::Accessory { accessory: accessory.id(), trouble }));
     }
 
+    found.extend(stalled_target(case)?);
+
     // The others make requests fail, but hardly the instances on other targets.
     if case.health.failing.is_none() {
         return Ok(found);
@@ -116,6 +118,17 @@ fn gets_requests_in_vain<T: ReadTables>(case: &Case<'_, T>) -> Result<bool, Tabl
     let away = away_with_instances(case.health);
     let mut unserved = case.health.services.values().filter(|service| service.serving == 0);
     Ok(lost_of(case.tables, &away)? != away || unserved.any(|it| !it.targets.is_disjoint(&away)))
+}
+
+/// The first unhealthy target, if the old release stalls there too.
+fn stalled_target<T: ReadTables>(case: &Case<'_, T>) -> Result<Option<Cause>, TablesError> {
+    let Some(first) = case.health.targets(TargetHealth::Unhealthy).min() else { return Ok(None) };
+    let seen: Option<Observation> =
+        case.tables.get(&observation_key(&case.deployment.id(), first))?;
+    if !seen.is_some_and(|seen| seen.report.is_stalled()) {
+        return Ok(None);
+    }
+    Ok(name_of(case.tables, first)?.map(Cause::TargetStalls))
 }
 
 /// The first unhealthy target, if its trouble looks like its own.

@@ -5,13 +5,13 @@ use swell_records::{
     rollout::{
         RolloutHead,
         finding::{Finding, FindingKind, Obstacle},
-        watch::Watch,
+        watch::{Watch, WatchPhase},
     },
     tables::{ReadTables, TablesError, key},
 };
 
 use super::{Case, Cause, Suspicion, of_releases::against};
-use crate::rollout::migration::snapshots_before;
+use crate::rollout::migration::{self, snapshots_before};
 
 /// What the watch is doing, and what it has found about failures that go on.
 pub(super) fn cause<T: ReadTables>(case: &Case<'_, T>) -> Result<Option<Cause>, TablesError> {
@@ -19,8 +19,19 @@ pub(super) fn cause<T: ReadTables>(case: &Case<'_, T>) -> Result<Option<Cause>, 
     if !case.health.has_failures() {
         return Ok(None);
     }
-    if case.deployment.withdrawal().is_some() {
-        return Ok(Some(Cause::WithdrawalRunning(watch.rollout)));
+    if let WatchPhase::Withdrawn(test) | WatchPhase::Returned(test) = watch.phase {
+        let rollout: Option<RolloutHead> = case.tables.get(&key(watch.rollout.0))?;
+        let migration = match rollout {
+            Some(rollout) if test.trigger.follows_migration => {
+                migration::of(case.tables, &rollout)?
+            }
+            _ => None,
+        };
+        let has_result =
+            watch.lasting_finding().is_some_and(|it| matches!(it.kind, FindingKind::Untested(_)));
+        if case.deployment.withdrawal().is_some() || !has_result {
+            return Ok(Some(Cause::WithdrawalRunning { release: watch.new.clone(), migration }));
+        }
     }
     match watch.lasting_finding() {
         Some(finding) => of_finding(case, watch, finding),
@@ -53,7 +64,6 @@ fn of_finding<T: ReadTables>(
             Cause::OldIsWorse { old, new }
         }
         (FindingKind::Elsewhere, _) => Cause::OutageElsewhere(new),
-        (FindingKind::FailuresEnded, _) => Cause::OutageEnded,
         // A release that fails its first users is suspect, however long after its deploy they come.
         (FindingKind::Untested(obstacle), _)
             if !obstacle.is_cause()

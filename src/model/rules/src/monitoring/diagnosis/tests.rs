@@ -61,7 +61,7 @@ fn measure(world: &mut World, seconds: u64, errors: u64) {
     recent.add(&RecentTraffic {
         timeline: Default::default(),
         has_users: false,
-serves_what_failed: None,
+        serves_what_failed: None,
         service: name("shop/production/web"),
         release,
         totals,

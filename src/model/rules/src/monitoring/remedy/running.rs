@@ -282,6 +282,8 @@ pub(super) fn for_change<T: ReadTables>(
     let id = deployment.id();
     let logs = Remedy::from(Look::Logs(id.clone()));
     let fix = Remedy::from(Step::PushFix);
+    // A restore or a fix would wait for the rollout.
+    let end_first = |id| (deployment.rollout == Some(id)).then_some(Remedy::Abort(id));
 
     Ok(match cause.clone() {
         // The watch has measured that, and has ended the quarantine.
@@ -304,12 +306,14 @@ pub(super) fn for_change<T: ReadTables>(
         Cause::MigrationBrokeOld { .. } | Cause::OldIsWorse { .. } => vec![fix, logs],
         Cause::MigrationBrokeBoth { rollout, snapshots, .. } => {
             let restore = |(volume, _)| DataRemedy::RestoreBefore { volume, rollout }.into();
-            snapshots.into_iter().map(restore).chain([fix, logs]).collect()
+            let restores = snapshots.into_iter().map(restore);
+            end_first(rollout).into_iter().chain(restores).chain([fix, logs]).collect()
         }
         // The data is not known to be harmed, so a restore comes last.
         Cause::DataChanged { rollout, snapshots, .. } => {
             let restore = |(volume, _)| DataRemedy::RestoreBefore { volume, rollout }.into();
-            [logs, fix].into_iter().chain(snapshots.into_iter().map(restore)).collect()
+            let first = [logs].into_iter().chain(end_first(rollout)).chain([fix]);
+            first.chain(snapshots.into_iter().map(restore)).collect()
         }
         Cause::JobFails { run, worked_on: Some(_), .. } => {
             joined(vec![Look::Task(run).into(), fix], go_back(tables, deployment)?)
@@ -324,11 +328,12 @@ pub(super) fn for_change<T: ReadTables>(
         Cause::NoInstance => Vec::from_iter(replacing(tables, deployment)?.map(Remedy::Abort)),
         // These end by themselves.
         Cause::Reboot
+        | Cause::TargetStalls(_)
         | Cause::Transfer
         | Cause::OutageEnded
         | Cause::OldPassword
         | Cause::RollbackRunning(_)
-        | Cause::WithdrawalRunning(_) => Vec::new(),
+        | Cause::WithdrawalRunning { .. } => Vec::new(),
     })
 }
 

@@ -108,6 +108,8 @@ fn for_pause(rollout: &Rollout, reason: &PauseReason) -> Vec<Remedy> {
         PauseReason::Inconclusive(_) | PauseReason::Suspect(_) => {
             vec![abort, resume, promote(false)]
         }
+        // Neither release works with the data. A restore and a fix both wait for this rollout.
+        PauseReason::NoWayBack(Evidence::Watch(_)) => vec![abort, resume, promote(false)],
         // An abort would send users to a release that is known to fail.
         PauseReason::NoWayBack(_) => vec![promote(false), resume, abort],
         // A promotion cannot exceed `max_unavailable`.

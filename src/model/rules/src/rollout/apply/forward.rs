@@ -344,7 +344,11 @@ fn restart_step<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     let is_recalled = *deployment.in_place_of(&rollout.release) != rollout.release;
-    if !is_recalled && !rollout.is_interrupted() {
+    // A bake gets its share of users when it begins, for the targets that are healthy then.
+    let unhealthy = &(&rollout.sets.changed - &rollout.sets.healthy) - &rollout.sets.accepted;
+    let must_recover =
+        rollout.gate == Gate::Bake && rollout.settings.unsplit.is_none() && !unhealthy.is_empty();
+    if !is_recalled && !must_recover && !rollout.is_interrupted() {
         return begin_step(context, rollout);
     }
 

@@ -14,24 +14,27 @@ use swell_records::{
     rollout::{
         Deployment, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase,
         StartReason, Trial, Unsplit,
-        finding::{FindingKind, Rates},
+        finding::{Finding, FindingKind, Rates},
         split::splittable,
         state::BakeFit,
         watch::{PROBATION_MAX, WITHDRAWALS_MAX, Watch, WatchPhase},
     },
-    tables::Tables,
+    tables::{Tables, key},
 };
 use swell_values::{
     check::{Check, is_enforced},
     digest::Digest,
-    ids::{EnvironmentName, PipelineName, RolloutId},
+    ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     subject::Subject,
     units::{Millis, Timestamp},
 };
 
 use crate::{
     context::Context,
-    rollout::warm::{is_warm_enough, old_password_targets},
+    rollout::{
+        migration::may_have_changed_data,
+        warm::{is_warm_enough, old_password_targets},
+    },
     workload::precedence::{self, Activity},
 };
 
@@ -64,7 +67,9 @@ pub(super) fn start<T: Tables>(
     } else {
         deployment.recall = None;
         let earlier = deployment.watch.take();
-        deployment.watch = watch_of_deploy(rollout, earlier, recent, context.at).map(Box::new);
+        let fallback = fallback_of(context, rollout, earlier.as_deref(), recent)?;
+        let watch = watch_of_deploy(rollout, earlier, recent, context.at);
+        deployment.watch = watch.map(|watch| Box::new(Watch { fallback, ..watch }));
     }
 
     if rollout.settings.unsplit.is_some() {
@@ -87,6 +92,34 @@ pub(super) fn start<T: Tables>(
         phase: SplitPhase::Trial(Trial::default()),
     });
     Ok(())
+}
+
+/// The last release that had users, if the one that `rollout` replaces is on probation and has had
+/// none lately. `earlier` is the watch over that one.
+fn fallback_of<T: Tables>(
+    context: &Context<'_, T>,
+    rollout: &RolloutHead,
+    earlier: Option<&Watch>,
+    recent: Option<LastMinute>,
+) -> Result<Option<ReleaseId>, RuleError> {
+    let is_unused = recent.is_some_and(|it| it.serving.requests == it.serving.errors);
+    let Some(earlier) = earlier else { return Ok(None) };
+    let is_untried = earlier.probation_until.is_some()
+        && rollout.stable.as_ref() == Some(&earlier.new)
+        && earlier.task.is_none()
+        && earlier.old_is_worse.is_none();
+    if !is_unused || !is_untried {
+        return Ok(None);
+    }
+
+    let Some(its_deploy) = context.tables.get::<RolloutHead>(&key(earlier.rollout.0))? else {
+        return Ok(None);
+    };
+    if its_deploy.settings.irreversible || may_have_changed_data(context.tables, &its_deploy)? {
+        return Ok(None);
+    }
+    let fallback = earlier.fallback.as_ref().unwrap_or(&earlier.old);
+    Ok((*fallback != rollout.release).then(|| fallback.clone()))
 }
 
 /// The watch over a deploy that begins `now`. None if there are no requests or no earlier release.
@@ -139,7 +172,8 @@ fn note_going_back(deployment: &mut Deployment) {
     if !matches!(watch.phase, WatchPhase::WentBack { .. }) {
         watch.phase = WatchPhase::WentBack { tested: None };
         watch.steps += 1;
-        watch.finding.take_if(|finding| finding.migration.is_none());
+        let is_untested = |finding: &Finding| matches!(finding.kind, FindingKind::Untested(_));
+        watch.finding.take_if(|finding| finding.migration.is_none() || is_untested(finding));
     }
     watch.probation_until = None;
     watch.cold_split = None;

@@ -59,6 +59,9 @@ pub(super) fn apply<T: Tables>(
             if finding.kind == FindingKind::FailuresEnded {
                 watched.watch.phase = WatchPhase::Returned(withdrawal);
             }
+            if finding.kind == FindingKind::OldIsUntried {
+                watched.fall_back(context);
+            }
             watched.conclude(context, EventKind::RolloutWithdrawalEnded, finding)?;
         }
         (WatchStep::Note(finding), _) => {
@@ -206,6 +209,15 @@ impl Watched {
             save_head(context, self.rollout.clone())?;
         }
         Ok(())
+    }
+
+    /// Compares with the last release that had users from now on. That one cannot run beside the
+    /// new one, so it is tested by going back.
+    fn fall_back<T: Tables>(&mut self, context: &mut Context<'_, T>) {
+        let Some(fallback) = self.watch.fallback.take() else { return };
+        traffic::end_warm_time(context, &mut self.deployment);
+        self.watch.old = fallback;
+        self.watch.cold_split = None;
     }
 
     /// Records `finding`, and does what follows from it.

@@ -36,6 +36,9 @@ const PROBATION_MIN: Millis = Millis::from_secs(120);
 const CALM_SECONDS: u64 = 20;
 const CALM_REQUESTS: u64 = 30;
 
+/// How long a deploy waits to see whether failures come back with the release before it.
+const AWAITED_SECONDS_MAX: u64 = 45;
+
 /// The next step of the watch over the release of `rollout`, at the wall-clock time `now`.
 pub fn next_watch_step<T: ReadTables>(
     tables: &T,
@@ -49,10 +52,15 @@ pub fn next_watch_step<T: ReadTables>(
     let migration = migration::of(tables, rollout)?;
     let scene = Scene { tables, deployment, rollout, watch, migration, reading, now };
 
+    let has_failures = reading.last(TIMELINE_SECONDS).own().errors > 0;
+    if has_failures && scene.case().other_cause()?.is_some() {
+        timers.disturbed_at = Some(reading.monotonic);
+    }
     let stage = Stage {
         steps: watch.steps,
         has_gone_back: matches!(watch.phase, WatchPhase::WentBack { .. }),
         is_migrating: scene.is_migrating(),
+        is_disturbed: timers.is_disturbed(reading),
         is_settled: is_settled(&scene)?,
     };
     timers.follow(rollout.id, stage, reading);
@@ -119,6 +127,12 @@ fn recovery<T: ReadTables>(scene: &Scene<'_, T>, timers: &WatchTimers) -> Option
     watch.lasting_finding()?;
     let minute = timers.stage.last(reading, TIMELINE_SECONDS);
     let total = timers.stage.total(reading);
+
+    let is_awaited =
+        matches!(watch.phase, WatchPhase::Returned(_)) && scene.deployment.next.is_some();
+    if is_awaited && timers.stage.seconds(reading) >= AWAITED_SECONDS_MAX {
+        return Some(WatchStep::Recover);
+    }
 
     // Failures that come from the release's users come back with them. What its instances do to
     // something shared, such as a leak of connections, has to build up again.

@@ -10,6 +10,9 @@ use swell_wire::routing::traffic::RecentTotals;
 
 use crate::monitoring::failure_rise::Rise;
 
+/// Instances need some time to recover from an outage of what they depend on.
+const AFTERMATH_SECONDS: u64 = 30;
+
 /// The last minute of one deployment.
 #[derive(Debug, Clone, Default)]
 pub struct WatchReading {
@@ -51,7 +54,7 @@ impl WatchReading {
                 Some(release) if *release == watch.new => {
                     reading.new = timeline;
                     reading.has_users = traffic.has_users;
- reading.is_new_untried = traffic.serves_what_failed == Some(false);
+                    reading.is_new_untried = traffic.serves_what_failed == Some(false);
                 }
                 Some(_) => {}
             }
@@ -146,6 +149,8 @@ pub(super) struct Stage {
     pub steps: u32,
     pub has_gone_back: bool,
     pub is_migrating: bool,
+    /// Whether something other than the release makes requests fail, or did until a moment ago.
+    pub is_disturbed: bool,
     /// Whether the instances that should have the users are in place.
     pub is_settled: bool,
 }
@@ -166,6 +171,8 @@ pub struct WatchTimers {
     pub(super) was_fine: bool,
     /// The failures just before the rollback that is being watched.
     pub(super) before_going_back: FailureRate,
+    /// When another cause of the failures was last seen, by the monotonic clock.
+    pub(super) disturbed_at: Option<Millis>,
     pub(super) own_rise: Rise,
     pub(super) slow_rise: Rise,
     pub(super) callees_rise: Rise,
@@ -174,6 +181,12 @@ pub struct WatchTimers {
 }
 
 impl WatchTimers {
+    /// Whether another cause of the failures was seen so lately that its errors may still come.
+    pub(super) fn is_disturbed(&self, reading: &WatchReading) -> bool {
+        self.disturbed_at
+            .is_some_and(|at| seconds_between(at, reading.monotonic) < AFTERMATH_SECONDS)
+    }
+
     /// Takes note of `reading`, which was taken in `stage` of the watch over `rollout`.
     pub(super) fn follow(&mut self, rollout: RolloutId, stage: Stage, reading: &WatchReading) {
         let now = reading.monotonic;

@@ -21,8 +21,9 @@ use super::{
 };
 use crate::monitoring::failure_rise::{has_risen, is_elevated};
 
-/// With little traffic, this many failures add up to a rise, if they are a tenth of the requests.
+/// With little traffic, this many failures add up to a rise, if their share has grown by this much.
 const SLOW_RISE_ERRORS: u64 = 10;
+const SLOW_RISE_SHARE: f64 = 0.03;
 
 /// Going back in place stops the service twice, and a short outage that ends meanwhile would look
 /// like proof. So it takes ten failures, and a release that has served this many requests must keep
@@ -61,13 +62,16 @@ pub(super) fn when_failures_rise<T: ReadTables>(
         return Ok(scene.note(scene.blaming(FindingKind::MigrationBrokeBoth, seen)?));
     }
     if is_explained {
-        return Ok(None);
+        return Ok(second_look(scene, timers));
     }
     if scene.is_migrating() {
         return Ok(scene.note(scene.blaming(FindingKind::MigrationBlocks, seen)?));
     }
     if let Some(cause) = scene.case().other_cause()? {
         return Ok(scene.note(scene.untested(cause, seen)?));
+    }
+    if timers.is_disturbed(scene.reading) {
+        return Ok(None);
     }
     if scene.is_canary() {
         return during_canary(scene, trigger, seen, timers);
@@ -76,6 +80,17 @@ pub(super) fn when_failures_rise<T: ReadTables>(
         return withdraw(scene, trigger, seen, timers);
     }
     go_back(scene, trigger, timers)
+}
+
+/// Failures that went on without the release looked like an outage. But an outage would hit the new
+/// release too, which may take a canary some minutes to show.
+fn second_look<T: ReadTables>(scene: &Scene<'_, T>, timers: &WatchTimers) -> Option<WatchStep> {
+    let seen = rates(timers.stage.total(scene.reading));
+    let is_only_old = scene.watch.finds(&FindingKind::Elsewhere)
+        && scene.is_canary()
+        && !scene.reading.is_new_untried
+        && is_new_better(seen);
+    is_only_old.then(|| WatchStep::Note(Finding::new(FindingKind::OldIsWorse, seen)))
 }
 
 /// Whether the new release now fails clearly more than the old one did when it was found worse.
@@ -155,7 +170,7 @@ fn adds_up<T: ReadTables>(
     is_confirmed
         && scene.watch.probation_until.is_some()
         && total.errors >= SLOW_RISE_ERRORS
-        && total.share() >= usual.share() + 0.1
+        && total.share() >= usual.share() + SLOW_RISE_SHARE
 }
 
 /// Whether a release that failed every request before its withdrawal does so again. On a quiet

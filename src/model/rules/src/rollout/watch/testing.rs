@@ -36,7 +36,9 @@ pub enum Fault {
     /// Both releases fail while instances of the new one run.
     Leak,
     /// A page that is broken in both releases is asked of only one of them.
-    Crawler { is_at_new: bool },
+    Crawler {
+        is_at_new: bool,
+    },
     /// The old release fails these percentages of its requests, and the new one those.
     Percent {
         old: u64,
@@ -122,8 +124,8 @@ impl Watcher {
                 unserved: Timeline::default(),
                 callees: timeline(2),
                 has_users: true,
- is_old_untried: fault == Fault::Crawler { is_at_new: true },
- is_new_untried: fault == Fault::Crawler { is_at_new: false },
+                is_old_untried: fault == Fault::Crawler { is_at_new: true },
+                is_new_untried: fault == Fault::Crawler { is_at_new: false },
                 monotonic: self.elapsed,
             };
             let now = began.plus(Millis::from_secs(5 * look));

@@ -142,6 +142,8 @@ impl<T: ReadTables> Test<'_, T> {
             FindingKind::MigrationBrokeBoth
         } else if trigger.is_new_better {
             FindingKind::OldIsWorse
+        } else if self.scene.watch.fallback.is_some() && self.scene.rollout.state.is_end() {
+            FindingKind::OldIsUntried
         } else {
             FindingKind::Elsewhere
         })
