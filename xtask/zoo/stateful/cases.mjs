@@ -29,7 +29,7 @@ function warmingUp() {
 }
 
 /** Each request needs the instance's only core for `ms` milliseconds. */
-function queueing(ms) {
+function queuing(ms) {
   let queue = Promise.resolve();
   return { intercept: () => (queue = queue.then(() => sleep(ms))) };
 }
@@ -168,7 +168,7 @@ const GOOD = [
   {
     name: "spike",
     title: "Three times the visitors",
-    both: queueing(60),
+    both: queuing(60),
     async meanwhile({ visitors, firstUsers }) {
       await firstUsers();
       await seconds(10);

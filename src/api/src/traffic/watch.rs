@@ -81,12 +81,10 @@ impl WatchView {
         let logs = format!("`swell logs {} --env {}`", id.pipeline, id.environment);
 
         if let Some(withdrawal) = deployment.withdrawal() {
-            let hint = if withdrawal.trigger.follows_migration {
-                "the failures began with a migration, so wait for the result".to_owned()
-            } else {
-                format!("wait for the result, or go back now with `{}`", rollback(&id))
-            };
-            return Some(view(WatchState::Comparing, withdrawn(watch, withdrawal), Some(hint)));
+            // A rollback does not undo a migration, which the diagnosis names.
+            let hint = (!withdrawal.trigger.follows_migration)
+                .then(|| format!("wait for the result, or go back now with `{}`", rollback(&id)));
+            return Some(view(WatchState::Comparing, withdrawn(watch, withdrawal), hint));
         }
         if let Some(found) = &watch.finding {
             let summary = finding::sentence(found, compared);

@@ -120,7 +120,7 @@ impl Tally {
 
     /// Notes where the request belongs. That can change until its first attempt is sent.
     pub fn assign(&mut self, assignment: Assignment, instance: Option<&Candidate>) {
-        self.end_queueing();
+        self.end_queuing();
         self.is_tester = assignment.wanted == Wanted::Preview;
         // Do not judge a request whose arm has no instances. Its targets may be cordoned or lost,
         // which says nothing about the release. The gate on the targets detects crashes.
@@ -166,7 +166,7 @@ impl Tally {
 
     /// Starts the clock of an attempt, unless it has run for this release since [`Tally::queued`].
     pub fn begin(&mut self, instance: Arc<Candidate>, now: Instant) {
-        self.end_queueing();
+        self.end_queuing();
         let is_running = self.phase == Phase::AwaitingHeaders
             && self.instance.as_ref().is_some_and(|earlier| earlier.release == instance.release);
         self.instance = Some(instance);
@@ -180,7 +180,7 @@ impl Tally {
     /// next check, if one is needed.
     pub fn check(&mut self) -> Option<Duration> {
         if self.queued_since.is_some() {
-            self.end_queueing();
+            self.end_queuing();
             self.queued_since = Some(Instant::now());
         }
         if self.counted_as.is_some() || self.phase == Phase::Idle {
@@ -304,7 +304,7 @@ impl Tally {
     }
 
     /// Notes the wait for a turn as load of the request's address.
-    fn end_queueing(&mut self) {
+    fn end_queuing(&mut self) {
         if let Some(since) = self.queued_since.take()
             && let Some((trial, user)) = &self.judged
         {
@@ -382,7 +382,7 @@ impl Tally {
 
 impl Drop for Tally {
     fn drop(&mut self) {
-        self.end_queueing();
+        self.end_queuing();
         match self.phase {
             Phase::Idle => {}
             Phase::AwaitingHeaders => self.count(Ending::Abandoned),

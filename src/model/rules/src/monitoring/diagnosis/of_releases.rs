@@ -8,13 +8,16 @@ use swell_records::{
     },
     health::TargetHealth,
     release::{Release, release_key},
-    rollout::{PastRollout, Purpose, RolloutHead, RolloutState, Unsplit, irreversible_since},
+    rollout::{
+        PastRollout, Purpose, RolloutHead, RolloutState, Unsplit, irreversible_since,
+        migration::Effect,
+    },
     tables::{ReadTables, TablesError, key},
 };
 use swell_values::{ids::ReleaseId, units::Millis};
 
 use super::{Case, Cause, Suspicion, WayBack};
-use crate::rollout::way_back::way_back;
+use crate::rollout::{migration, way_back::way_back};
 
 /// Requests that begin to fail within this time after a deploy are evidence against its release.
 const REQUESTS_SUSPECT_FOR: Millis = Millis::from_secs(900);
@@ -87,12 +90,26 @@ pub(super) fn guess<T: ReadTables>(case: &Case<'_, T>) -> Result<Cause, TablesEr
     let Some(rollout) = &case.rollout else { return after_last_deploy(case) };
     Ok(match case.fault() {
         Some(RequestFault::Release { number, .. }) if number != rollout.release.number => {
-            Cause::OldReleaseFails { rollout: rollout.id, is_new_sound: false }
+            let unexplained = Cause::OldReleaseFails { rollout: rollout.id, is_new_sound: false };
+            after_migration(case, rollout)?.unwrap_or(unexplained)
         }
         Some(RequestFault::Unknown) => Cause::BothReleasesFail,
         _ if rollout.has_tried_release() => against(case, &rollout.release, Suspicion::FailsAlone)?,
         _ => Cause::Unexplained,
     })
+}
+
+/// Blames the migration of `rollout` for failures of the old release that began with it. The watch
+/// needs a few more seconds to say the same.
+fn after_migration<T: ReadTables>(
+    case: &Case<'_, T>,
+    rollout: &RolloutHead,
+) -> Result<Option<Cause>, TablesError> {
+    let since = case.health.failing.and_then(|failing| failing.since);
+    let migration = migration::of(case.tables, rollout)?
+        .filter(|it| it.effect != Effect::Unchanged && since >= Some(it.started_at));
+    let found = migration.zip(rollout.stable.clone());
+    Ok(found.map(|(migration, old)| Cause::MigrationBrokeOld { migration, old }))
 }
 
 /// Suspects the last deploy or rollback, if the failures followed it closely.

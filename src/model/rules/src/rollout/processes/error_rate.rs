@@ -101,7 +101,7 @@ impl<'a> Suspects<'a> {
         let tally = bake.tally(service)?;
         let mut errors = only_new(bake.sample, &bake.latest.reports, service)?;
         // Some libraries log a deprecation as an error, each time that they are called.
-        errors.retain(|error| !error.example.message.to_lowercase().contains("deprecat"));
+        errors.retain(|error| !error.example.message.to_lowercase().contains("depreca"));
 
         let mut origins = BTreeSet::from_iter(errors.iter().map(|error| error.kind.origin));
         let has_requests =

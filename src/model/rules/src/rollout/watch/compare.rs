@@ -54,7 +54,7 @@ pub(super) fn goes_on(now: FailureRate, risen: FailureRate, usual: FailureRate) 
 }
 
 /// Whether `requests` wait in a queue. A request that hangs is timed until it counts as failed.
-pub(super) fn is_queueing(requests: Slot) -> bool {
+pub(super) fn is_queuing(requests: Slot) -> bool {
     requests.typical_us() >= QUEUED_US
 }
 

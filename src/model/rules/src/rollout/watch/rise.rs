@@ -15,7 +15,7 @@ use swell_records::{
 use swell_values::units::Millis;
 
 use super::{
-    compare::{ERRORS_MIN, is_new_better, is_old_worse, is_queueing},
+    compare::{ERRORS_MIN, is_new_better, is_old_worse, is_queuing},
     reading::{Sample, WatchTimers, served},
     scene::{Decision, JUST_NOW, LATELY, Scene, rates},
 };
@@ -197,7 +197,7 @@ fn during_canary<T: ReadTables>(
 
     // A withdrawal would send users from a release that works to one that is down or overloaded.
     let is_overwhelmed =
-        FailureRate::from(trigger.requests).share() > 0.5 || is_queueing(trigger.requests);
+        FailureRate::from(trigger.requests).share() > 0.5 || is_queuing(trigger.requests);
     if trigger.symptom == Symptom::Failures && is_overwhelmed && trigger.is_new_better {
         return Ok(scene.note(Finding::new(FindingKind::OldIsWorse, seen)));
     }

@@ -15,7 +15,7 @@ use swell_records::{
 };
 
 use super::{
-    compare::{ERRORS_MIN, goes_on, has_ended, is_queueing},
+    compare::{ERRORS_MIN, goes_on, has_ended, is_queuing},
     reading::{Sample, WatchTimers, served},
     scene::{Decision, JUST_NOW, LATELY, Scene},
 };
@@ -116,7 +116,7 @@ impl<T: ReadTables> Test<'_, T> {
     fn seconds_min(&self) -> u64 {
         let Withdrawal { trigger, came_back_after, .. } = self.withdrawal;
         // After a surge, a good release needs time to work off its queue.
-        if is_queueing(trigger.requests) {
+        if is_queuing(trigger.requests) {
             return SECONDS_MAX;
         }
         if served(trigger.requests) == 0 {
