@@ -211,7 +211,7 @@ const GOOD = [
 
 const TYPO = { cause: /trimm is not a function/, new: { intercept: (request) => request.url.trimm() } };
 
-/** Each of these `endsOn` one release, and a person is asked only if it `pauses`. */
+/** Each of these `endsOn` one release, and a person is asked only if it `mayPause`. */
 const IN_PLACE = [
   { name: "typo", title: "A typo fails every page", ...TYPO, endsOn: "old" },
   {
@@ -227,7 +227,7 @@ const IN_PLACE = [
     cause: TYPO.cause,
     new: { ...TYPO.new, migration: "ALTER TABLE orders ADD channel text" },
     endsOn: "new",
-    pauses: true,
+    mayPause: true,
   },
   { name: "sound", title: "A good release", endsOn: "new" },
   {

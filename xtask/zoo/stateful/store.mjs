@@ -11,6 +11,7 @@ import { ALL_CASES, ITEMS } from "./cases.mjs";
 import { Connection, literal, queryOnce } from "./postgres.mjs";
 
 const SCHEMA = `
+  CREATE TABLE schema_migrations (version text);
   CREATE ROLE shop LOGIN CONNECTION LIMIT 50;
   GRANT ALL ON SCHEMA public TO shop;
   SET ROLE shop;

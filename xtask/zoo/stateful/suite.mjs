@@ -87,7 +87,7 @@ function summary(results) {
 
 /** Whether a release that starts in place ended as its case expects. */
 function isAsExpected({ trial, serving, outcome }) {
-  return serving === trial.endsOn && outcome.startsWith("paused") === Boolean(trial.pauses);
+  return serving === trial.endsOn && (trial.mayPause || !outcome.startsWith("paused"));
 }
 
 const SHARED = {

@@ -313,6 +313,16 @@ fn quiet_bake_ends_after_half_a_minute_unless_a_request_has_failed() {
 }
 
 #[test]
+fn doubt_that_arises_after_a_bake_was_shortened_gets_the_whole_bake() {
+    let mut deploy = baking_by_evidence(None);
+    let end = end_after(&deploy, FINE, 60).unwrap();
+    deploy.world.ok(end);
+    let doubtful = Load { per_second: 20, users: 16, ..HALF_FAIL };
+    assert_eq!(judged(&deploy, doubtful, 200), None);
+    assert_eq!(judged(&deploy, doubtful, 300).unwrap().0, Verdict::Suspect);
+}
+
+#[test]
 fn busy_bake_ends_after_a_minute_and_a_thousand_requests_and_a_set_bake_never_early() {
     let deploy = baking_by_evidence(None);
     let load = Load { per_second: 10, ..FINE };

@@ -245,6 +245,14 @@ pub(super) fn conclude(
         return None;
     }
 
+    // A doubt that arises after a bake was shortened gets the whole bake back.
+    let is_in_doubt = |result: &TrafficEvidence| {
+        matches!(result.assessment.finding, Finding::Suspect(_) | Finding::Leaning)
+    };
+    if watched < rollout.settings.bake && end > bake && results.iter().any(is_in_doubt) {
+        return None;
+    }
+
     // No more evidence will come. A suspicion that was never proven pauses the rollout for a
     // person, except under the threshold judge, for which exceeding a limit is the proof. If there
     // was too little to see, the pipeline file decides whether that passes.
