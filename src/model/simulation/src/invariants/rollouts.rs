@@ -495,8 +495,11 @@ fn assigned_by_waves(history: &History) -> Check {
             let is_known = elsewhere
                 .filter(|(_, targets)| targets.contains(index))
                 .any(|(kept, _)| *kept == assigned);
+            // During a withdrawal, the stable release's targets run the one before it.
+            let stable = deployment.stable.as_ref().map(|stable| deployment.in_place_of(stable));
             if assigned.as_ref() == Some(&rollout.release)
                 && assigned != deployment.stable
+                && assigned.as_ref() != stable
                 && !is_known
             {
                 return Err(format!(
