@@ -169,7 +169,7 @@ const BAD = [
     name: "very-quiet",
     title: "All 500, one request a minute, default bakes",
     hasDefaultBakes: true,
-    // Such a site gets no bake, so its first ten users decide.
+    // Such a site gets no bake, so its first users decide.
     afterSeconds: 1500,
     new: answering(500),
     users: { rate: 1 / 60 },

@@ -159,7 +159,7 @@ fn trigger<T: ReadTables>(
     })
 }
 
-/// Whether a release on probation has collected too many failures, however slowly.
+/// Whether a release on probation has collected many failures, or nothing else, however slowly.
 fn adds_up<T: ReadTables>(
     scene: &Scene<'_, T>,
     total: FailureRate,
@@ -169,7 +169,7 @@ fn adds_up<T: ReadTables>(
     let is_confirmed = timers.slow_rise.is_confirmed(total, usual, scene.reading.monotonic);
     is_confirmed
         && scene.watch.probation_until.is_some()
-        && total.errors >= SLOW_RISE_ERRORS
+        && (total.errors >= SLOW_RISE_ERRORS || total.errors == total.requests)
         && total.share() >= usual.share() + SLOW_RISE_SHARE
 }
 

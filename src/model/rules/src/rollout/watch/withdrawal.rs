@@ -30,6 +30,9 @@ const QUIET_SECONDS_MAX: u64 = 900;
 /// The time that the old release has to start.
 const START_SECONDS_MAX: u64 = 120;
 
+/// After this many other requests, users are not expected to ask for what failed.
+const UNPROVEN_REQUESTS_MAX: u64 = 30;
+
 /// The fewest requests that show a latency.
 const TIMED_REQUESTS_MIN: u64 = 20;
 
@@ -90,9 +93,7 @@ impl<T: ReadTables> Test<'_, T> {
             }
         }
 
-        // Nobody is harmed while nothing fails, so a quiet site can wait for its requests.
-        let may_wait = total.errors == 0 && self.scene.deployment.next.is_none();
-        if self.seconds < if may_wait { QUIET_SECONDS_MAX } else { SECONDS_MAX } {
+        if self.seconds < if self.is_harmless() { QUIET_SECONDS_MAX } else { SECONDS_MAX } {
             return Ok(None);
         }
         if self.goes_on(total) {
@@ -106,10 +107,20 @@ impl<T: ReadTables> Test<'_, T> {
     fn without_failures(&self) -> Decision {
         let is_unproven = self.withdrawal.trigger.symptom == Symptom::Failures
             && self.scene.reading.is_old_untried;
-        if self.seconds < if is_unproven { SECONDS_MAX } else { self.seconds_min() } {
+        if !is_unproven {
+            return if self.seconds < self.seconds_min() { Ok(None) } else { self.when_ended() };
+        }
+
+        let may_wait = self.total().requests < UNPROVEN_REQUESTS_MAX && self.is_harmless();
+        if self.seconds < if may_wait { QUIET_SECONDS_MAX } else { SECONDS_MAX } {
             return Ok(None);
         }
-        if is_unproven { self.conclude(FindingKind::TooFewRequests) } else { self.when_ended() }
+        self.conclude(FindingKind::TooFewRequests)
+    }
+
+    /// Nobody is harmed while nothing fails, so a quiet site can wait for its requests.
+    fn is_harmless(&self) -> bool {
+        self.total().errors == 0 && self.scene.deployment.next.is_none()
     }
 
     /// How long the failures must stay away.
