@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::shop::{
-    Behavior, CANARY, FAILS_HALF, GOOD, HOST, Shop, assert_all_get, assert_failed_first_bake, id,
-    instances, users,
+    Behavior, CANARY, FAILS_HALF, GOOD, HOST, Shop, assert_all_get, assert_failed_first_bake,
+    assert_rolled_back, id, instances, users,
 };
 use crate::{
     harness::{Client, free_port, require_root},
@@ -109,10 +109,13 @@ fn blue_green_switches_back_by_itself_on_abort_and_on_rollback() {
     let users = users(dev.gateway);
     assert_all_get(&dev, &users, "shop 1");
     let bad = shop.deploy(&dev, FAILS_HALF, "strategy = \"blue-green\"");
-    assert_failed_first_bake(&bad, "failed");
+    // Nobody uses the old release, so only a withdrawal can blame the new one. After the first, the
+    // bake begins again.
+    let gates = "convergence pass, convergence pass, analysis fail";
+    assert_rolled_back(&bad, gates, "and came back with it");
     let at = |place: usize| bad["verdicts"][place]["at"].as_u64().unwrap();
-    println!("the bad release had all traffic for {} ms", at(1) - at(0));
-    assert!(at(1) - at(0) < 30_000, "it is switched back long before the end of its bake");
+    println!("the bad release was rolled back after {} ms", at(2) - at(0));
+    assert!(at(1) - at(0) < 30_000, "it is withdrawn long before the end of its bake");
     shop.assert_gone(&dev, &users);
     let failures = users.so_far().failures.len();
 

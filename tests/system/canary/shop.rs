@@ -271,6 +271,12 @@ pub fn assert_all_get(client: &Client, users: &Traffic, page: &str) {
 /// `evidence`.
 #[track_caller]
 pub fn assert_failed_first_bake(rollout: &Value, evidence: &str) {
+    assert_rolled_back(rollout, "convergence pass, analysis fail", evidence);
+}
+
+/// Asserts that the rollout was rolled back after these verdicts, the last with this `evidence`.
+#[track_caller]
+pub fn assert_rolled_back(rollout: &Value, expected: &str, evidence: &str) {
     let verdicts = rollout["verdicts"].as_array().unwrap();
     let gates: Vec<_> = verdicts
         .iter()
@@ -278,10 +284,13 @@ pub fn assert_failed_first_bake(rollout: &Value, evidence: &str) {
         .collect();
     assert_eq!(
         (rollout["state"].as_str(), gates.join(", ").as_str()),
-        (Some("rolled-back"), "convergence pass, analysis fail"),
+        (Some("rolled-back"), expected),
         "{rollout:#}"
     );
-    assert!(verdicts[1]["evidence"].as_str().unwrap().contains(evidence), "{rollout:#}");
+    assert!(
+        verdicts.last().unwrap()["evidence"].as_str().unwrap().contains(evidence),
+        "{rollout:#}"
+    );
     assert_eq!(rollout["quarantined"], true);
 }
 

@@ -181,6 +181,8 @@ export async function play(trial, { bake }) {
     const why = (await cluster.outputOf("why", id)) + (await cluster.outputOf("why", trial.name));
     await writeFile(`${trial.name}.txt`, why + (await cluster.outputOf("status", trial.name)));
     const serving = visitors.requests.findLast((request) => request.release).release;
+    // What is found after a rollout, such as a failing job, is no warning of the rollout itself.
+    if (seen.warnings.length === 0 && /^warning: /m.test(why)) seen.warnings.push("warning");
     return { trial, ...seen, why, serving, needs: await needsOf(trial, visitors), pushedAt, endedAt: Date.now() };
   } finally {
     visitors.stop();

@@ -36,10 +36,17 @@ function namesCause({ trial, why }) {
   return trial.cause.test(why.replaceAll(trial.name, "shop"));
 }
 
-/** The harm in the minutes before and after the last automatic action, if there was one. */
+/**
+ * The harm in the minutes before and after the last automatic action, if there was one. The time
+ * before the first harm is left out, or every quick alert would seem to have made things worse.
+ */
 function aroundAction(result) {
   const at = result.actedAt;
-  return at && { before: tally(result, at - MINUTE_MS, at), after: tally(result, at, at + MINUTE_MS) };
+  if (!at) return undefined;
+  const harmed = result.needs.filter((need) => need.isHarmed && need.at >= result.pushedAt);
+  const began = Math.min(...harmed.map((need) => need.at));
+  const from = began < at ? Math.max(at - MINUTE_MS, began) : at - MINUTE_MS;
+  return { before: tally(result, from, at), after: tally(result, at, at + MINUTE_MS) };
 }
 
 /** Whether the share of harm rose by five percentage points, and by three standard deviations. */

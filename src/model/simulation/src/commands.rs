@@ -63,6 +63,9 @@ const NOT_SIMULATED: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// The names that commands had in version 0.2.0. Serde lists them beside the present ones.
+const FORMER_NAMES: [&str; 1] = ["Rollout.RefitBake"];
+
 /// The group and the name of a command, such as `Rollout.Abort`.
 pub fn kind_of(action: &Action) -> String {
     let mut start = Start(String::new());
@@ -101,6 +104,7 @@ fn all_kinds() -> BTreeSet<String> {
             kinds.extend(names.iter().map(|name| format!("{group}.{name}")));
         }
     }
+    kinds.retain(|kind| !FORMER_NAMES.contains(&kind.as_str()));
     kinds
 }
 
