@@ -1,6 +1,6 @@
 //! Accessories: a database beside an application, which its deploys leave alone.
 
-mod full;
+pub mod full;
 mod passwords;
 
 use std::fs;

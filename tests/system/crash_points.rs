@@ -21,11 +21,14 @@ const ON_THE_WAY: [&str; 7] = ["agent", "attempt", "runtime", "shim", "storage",
 ///
 /// Only a Dockerfile writes layers. `dockerfiles::full::interrupted` covers that.
 ///
+/// Only tests with accessories start any. `test_databases::full` covers that.
+///
 /// Snapshots and purges of the log happen only after thousands of entries, and installing a
 /// snapshot needs another server. The tests of `raft` and `storage` cover those.
-const OFF_THE_WAY: [&str; 9] = [
+const OFF_THE_WAY: [&str; 10] = [
     "agent::leave_recorded",
     "agent::left",
+    "attempt::accessory_started",
     "attempt::layer_written",
     "storage::after_install",
     "storage::after_snapshot",

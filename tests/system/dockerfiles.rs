@@ -1,6 +1,7 @@
 //! Builds and deploys projects that have a Dockerfile.
 
 mod full;
+mod several;
 
 use std::{cell::Cell, fs};
 

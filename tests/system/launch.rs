@@ -1,5 +1,8 @@
 //! Tests `swell launch`, from a directory of files to a project that users reach.
 
+mod checks;
+mod followed_pushes;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -24,6 +27,14 @@ fn directory(dev: &Dev, name: &str, files: &[(&str, &str)]) -> PathBuf {
     path
 }
 
+/// Like [`directory`], with the files committed to the branch `trunk`.
+fn repository(dev: &Dev, name: &str, files: &[(&str, &str)]) -> Repo {
+    let repo = Repo { path: directory(dev, name, files) };
+    repo.git(&["init", "--quiet", "--initial-branch=trunk"]);
+    repo.commit(name);
+    repo
+}
+
 /// `swell launch` in `project`, as an administrator for whom git has no settings.
 fn launch(dev: &Dev, project: &Path, arguments: &[&str]) -> Command {
     let mut command = dev.command();
@@ -38,6 +49,25 @@ fn ends(command: &mut Command, code: i32) -> String {
     let said = text(&stderr) + &text(&stdout);
     assert_eq!(status.code(), Some(code), "{said}");
     said
+}
+
+/// Runs its arguments on a terminal, into which it types its own input.
+const TERMINAL: &str =
+    "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))";
+
+/// `git push` in `project` on a terminal, with nothing but the stored login.
+fn push_on_terminal(dev: &Dev, project: &Path) -> Command {
+    ends(dev.command().args(["login", "--token-file"]).arg(&dev.admin_token_file), 0);
+    let mut push = Command::new("python3");
+    push.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", dev.folder.path());
+    push.args(["-c", TERMINAL, "git", "push"]).current_dir(project);
+    push
+}
+
+/// The last line that git has printed for the server.
+fn last_remote_line(said: &str) -> &str {
+    let last = said.lines().rev().find_map(|line| line.strip_prefix("remote: "));
+    last.unwrap_or_default().trim_end()
 }
 
 /// Starts a cluster, and waits until it has all that a launch checks for.
@@ -64,18 +94,25 @@ fn count(dev: &Dev, path: &str) -> usize {
 }
 
 #[test]
-fn a_directory_is_launched_once_and_a_later_push_links_to_its_build() {
+fn a_directory_is_launched_once_and_a_later_push_is_followed_on_a_terminal() {
     require_root();
     let dev = cluster();
-    let site = directory(&dev, "site", &[("index.html", "one"), (".env", "TOKEN=private")]);
+    let one = "<img src=logo.svg>";
+    let files = [("index.html", one), ("logo.svg", "<svg/>"), (".env", "TOKEN=private")];
+    let site = directory(&dev, "site", &files);
     let arguments = ["--domain", "site.localhost", "--yes"];
 
+    let said = ends(launch(&dev, &site, &arguments).args(["--set", "DEBUG=true"]), 2);
+    assert!(said.contains("DEBUG=true") && said.contains("--allow-debug"), "{said}");
+    assert_eq!(count(&dev, "/v1/repositories"), 0);
+
     let said = ends(&mut launch(&dev, &site, &arguments), 0);
+    assert!(said.contains("web serves / and its 1 asset\n"), "{said}");
     let address = format!("http://site.localhost:{}/\n", dev.gateway.port());
     assert!(said.contains(&format!("is at {address}")), "{said}");
-    assert_serves(&dev, "site.localhost", "one");
+    assert_serves(&dev, "site.localhost", one);
     let repo = Repo { path: site.clone() };
-    assert_eq!(repo.git(&["ls-files"]), "index.html\nswell.toml\n");
+    assert_eq!(repo.git(&["ls-files"]), "index.html\nlogo.svg\nswell.toml\n");
     let settings = fs::read_to_string(site.join(".git/config")).unwrap();
     assert!(!settings.contains(&dev.token("admin")), "{settings}");
 
@@ -95,12 +132,13 @@ fn a_directory_is_launched_once_and_a_later_push_links_to_its_build() {
     ends(&mut launch(&dev, &clone.path, &[]), 0);
     assert_eq!([count(&dev, "/v1/repositories"), count(&dev, "/v1/builds")], [1, 1]);
 
-    // Git needs only the stored login.
-    ends(dev.command().args(["login", "--token-file"]).arg(&dev.admin_token_file), 0);
-    let commit = repo.write("index.html", "two").commit("Change the page");
-    let mut push = Command::new("git");
-    push.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", dev.folder.path());
-    let said = ends(push.arg("push").current_dir(&site), 0);
+    // Git needs only the stored login, and ends with the address.
+    let file = fs::read_to_string(site.join("swell.toml")).unwrap() + "bake = '0s'\n";
+    let commit = repo.write("swell.toml", &file).write("index.html", "two").commit("Change it");
+    let said = ends(&mut push_on_terminal(&dev, &site), 0);
+    assert!(said.contains("r2: deployed: production runs site@2"), "{said}");
+    assert_eq!(last_remote_line(&said), format!("web is at {}", address.trim_end()), "{said}");
+    assert_serves(&dev, "site.localhost", "two");
     let page = format!("/ui/pipelines/site/{}?branch=main", &commit[..10]);
     assert!(said.contains(&format!("remote:   http://{}{page}", dev.api)), "{said}");
     assert_eq!(dev.ended_build(&dev.newest_build("site", 1))["commit"], commit);
@@ -139,13 +177,6 @@ mod full {
         [deploy.production]
         auto = ["trunk"]
     "#;
-
-    fn repository(dev: &Dev, name: &str, files: &[(&str, &str)]) -> Repo {
-        let repo = Repo { path: directory(dev, name, files) };
-        repo.git(&["init", "--quiet", "--initial-branch=trunk"]);
-        repo.commit(name);
-        repo
-    }
 
     #[test]
     fn launch_goes_on_after_a_missing_secret_a_lacking_role_and_a_failed_build() {
@@ -192,6 +223,7 @@ mod full {
         let repo = repository(&dev, "shop", &[("index.html", "shop"), ("swell.toml", &file)]);
         let said = ends(&mut launch(&dev, &repo.path, &[]), 3);
         assert!(said.contains("shop@1 is quarantined"), "{said}");
+        assert!(!said.contains("ready-to-deploy, release"), "{said}");
         let output = dev.ok(&["logs", "shop/web"]);
         assert!(output.contains("Connection refused"), "{output}");
 
@@ -239,5 +271,12 @@ mod full {
         let said = repo.push(&dev, "mono");
         assert!(said.contains("pipeline shop will not build main"), "{said}");
         assert!(!said.contains("till"), "{said}");
+
+        let file = WITH_SECRET.replace(r#"secrets = ["license"]"#, "");
+        repo.write("shop.toml", &file).write("till.toml", &file).commit("Add the pipeline files");
+        let url = format!("http://ada:{}@{}/git/mono", dev.token("developer"), dev.api);
+        let said = repo.git(&["push", "-o", "follow", &url, "trunk:main"]);
+        assert!(said.contains("failed in build") && !said.contains("till"), "{said}");
+        dev.newest_build("till", 0);
     }
 }

@@ -88,6 +88,7 @@ mod slow_disks;
 mod spare_gateway;
 mod switch_outage;
 mod teardown;
+mod test_databases;
 mod test_images;
 mod tiers;
 mod tls;

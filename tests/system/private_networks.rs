@@ -1,6 +1,7 @@
 //! Tests private networks: mapped ports, the filter, and their repair. Everything runs in network
 //! namespaces of the test, with stand-ins for the outside.
 
+mod addresses;
 mod full;
 
 use std::{
@@ -48,6 +49,7 @@ fn start_deploy(client: &Client, pipeline: &str, number: usize, file: &str) {
     let out = client.folder.path().join("out");
     fs::create_dir_all(&out).unwrap();
     fs::write(out.join("scout.py"), include_str!("private_networks/scout.py")).unwrap();
+    fs::write(out.join("post.py"), include_str!("private_networks/post.py")).unwrap();
     fs::write(client.folder.path().join("swell.toml"), file).unwrap();
 
     let commit = format!("--commit={number:040x}");

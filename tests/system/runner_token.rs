@@ -288,6 +288,7 @@ fn forge_an_image(dev: &Dev, intruder: &Intruder) {
             "os": "linux", "architecture": "amd64", "rootfs": { "diff_ids": [diff_id] },
         });
         let claim = ImageClaim {
+            name: String::new(),
             configuration: configuration.to_string(),
             layers: vec![ClaimedLayer { digest, diff_id }],
             bases: Default::default(),

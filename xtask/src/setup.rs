@@ -179,6 +179,8 @@ const FULL_TEST_NEEDS: &[Need] = &[
         why: "a database whose snapshots are tested",
         sign: Sign::File(&["/usr/sbin"], "mariadbd"),
     },
+    Need { package: "podman", why: "shows what a container gets", sign: Sign::Program("podman") },
+    Need { package: "runc", why: "runs the containers of podman", sign: Sign::Program("runc") },
     Need { package: "jq", why: "reads what buildah built", sign: Sign::Program("jq") },
     Need {
         package: "libcap2-bin",

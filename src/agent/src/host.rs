@@ -424,7 +424,8 @@ fn is_isolated(allow_unisolated: bool) -> Result<bool, AgentError> {
                 "PORTS OF INSTANCES ARE NOT CONFINED"
             );
         }
-        let is_wanted = |name| ["process namespaces", "writable layers"].contains(&name);
+        let is_wanted =
+            |name| ["process namespaces", "host names", "writable layers"].contains(&name);
         for check in report.checks.iter().filter(|check| is_wanted(check.name) && !check.ok) {
             tracing::warn!(
                 check = check.name,

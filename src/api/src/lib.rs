@@ -16,6 +16,7 @@ pub mod page;
 pub mod pipeline;
 pub mod problem;
 pub mod processes;
+pub mod progress;
 pub mod reason;
 pub mod remedy;
 pub mod request;

@@ -26,7 +26,7 @@
 //! - `failure`, `check`: exit codes and failures, and results of `swell doctor`
 //! - `output`, `human`, `suggest`: printing, formatting of numbers and times, and suggestions for
 //!   mistyped names
-//! - `traffic`, `once`: traffic shares and metrics as text, and removal of repetitions from reports
+//! - `traffic`: traffic shares and metrics as text
 //! - `recovery`: the operations on backups and data directories that `main` supplies
 //! - `new_file`: writes output files atomically, without overwriting existing ones
 //! - `interrupt`: Ctrl-C and SIGTERM
@@ -49,7 +49,6 @@ mod input;
 mod install;
 mod interrupt;
 mod new_file;
-mod once;
 mod output;
 mod past_time;
 pub mod recovery;

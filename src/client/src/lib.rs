@@ -10,6 +10,7 @@
 //! - `error`, `problem`: why a request failed
 //! - `machine`: the requests of a machine that joins a cluster
 //! - `trust`: the first contact with a cluster that is known by the hash of its CA
+//! - `visitor`: requests for the pages of a deployed application
 
 mod answer;
 pub mod api;
@@ -23,6 +24,7 @@ mod response;
 mod retry;
 pub mod sse;
 mod trust;
+pub mod visitor;
 
 pub use answer::Answer;
 pub use client::Client;

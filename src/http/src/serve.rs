@@ -32,7 +32,7 @@ use crate::{
     Api,
     auth::peer::{PeerStream, Transport},
     limits::{
-        connections::{Connection, Connections},
+        connections::{Connection, Connections, Stopping},
         request_classes::{RequestClass, RequestSlots, hold},
     },
     problem::Problem,
@@ -287,9 +287,11 @@ impl Front {
         let (stream, peer) = PeerStream::new(stream)?;
         let is_private = is_encrypted || peer.address.is_loopback();
         let counted = Arc::clone(&connection);
+        let stopping = Stopping(ending.clone());
 
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(Arc::clone(&peer));
+            request.extensions_mut().insert(stopping.clone());
             if is_encrypted {
                 request.extensions_mut().insert(hyper::http::uri::Scheme::HTTPS);
             }

@@ -19,7 +19,7 @@ const UPLOADS: &str = concat!(
 );
 /// Code that stores sessions in its own memory or files.
 const LOCAL_SESSIONS: &str =
-    r#"["'](session-file-store|memorystore)["']|SESSION_TYPE\W+filesystem|\bsession_start\("#;
+    r#"["'](session-file-store|memorystore)["']|SESSION_TYPE\W+filesystem"#;
 /// Code that writes a file.
 const WRITES_FILE: &str = concat!(
     r"\b((write|append|output)File(Sync)?|createWriteStream|write_(text|bytes))\(|",
@@ -46,16 +46,19 @@ const SERVER_DIRECTORY: &str =
     r"/(postgres(ql)?|pgdata|mysql|mariadb|mongo(db)?|redis|valkey|elasticsearch)(/|$)";
 /// The name or command of a process that starts jobs on time. It may lock its schedule's file.
 const SCHEDULER: &str = r"beat\b|\b(clock|cron|scheduler)\b";
+/// The note for a Django project whose directory for uploads is unknown.
+pub const MEDIA_NOT_FOUND: &str = "EACH DEPLOY LOSES UPLOADS unless `data` names MEDIA_ROOT";
 /// Maximum number of places that are read at which code names a SQLite file.
 const SQLITE_MENTIONS_MAX: usize = 32;
 
 /// Keeps the SQLite files that `code` opens. Of those with one name, the first counts.
 pub fn keep_sqlite(project: &Project<'_>, draft: &mut Draft, web: &mut Service, code: &str) {
-    let paths = captures(SQLITE_FILE, code);
+    let mut paths = captures(SQLITE_FILE, code);
+    // The name of a module can look like that of a file.
+    paths.retain(|path| !matches(r"\A[\w.]*(\bdjango\.|\.backends\.)[\w.]+\z", path));
     let mut names = BTreeSet::new();
     for (index, path) in paths.iter().take(SQLITE_MENTIONS_MAX).enumerate() {
         let statement = statement_with(code, path);
-        // The name of a module can look like that of a file.
         let is_opened = index == 0 || matches("(?i)sqlite|database|connect", &statement);
         if is_opened && names.insert(file_name(path)) {
             keep_database(project, draft, web, &statement, path);
@@ -147,7 +150,9 @@ pub fn not_kept(path: &str) -> String {
 /// Handles what each instance of `web` would store for itself alone. Call it once `data` is known.
 pub fn check_local_state(draft: &mut Draft, web: &mut Service, code: &str) {
     let name = &web.name;
-    let has_default_store = code.contains("express-session") && !matches(r"\bstore *[:,}]", code);
+    let has_default_store = code.contains("express-session") && !matches(r"\bstore *[:,}]", code)
+        || matches(r"\bsession_start\(", code)
+            && !matches("session[._]\\w*save_(handler|path)", code);
     if has_default_store || matches(LOCAL_SESSIONS, code) {
         web.instances = Some(1);
         draft.check_code(format!(
@@ -184,8 +189,16 @@ pub fn share_among_releases(own: Vec<&mut Service>, is_known_to_share: bool, dep
     for service in own.into_iter().filter(|service| !service.data.is_empty()) {
         let has_server = service.data.values().flatten().any(|it| matches(SERVER_DIRECTORY, it));
         let description = format!("{} {}", service.name, service.command_line());
-        let is_scheduler = service.ports.is_empty() && matches(SCHEDULER, &description);
+        let is_scheduler = !service.takes_requests() && matches(SCHEDULER, &description);
         service.shares_data = can_share && !has_server && !is_scheduler;
+    }
+}
+
+/// Takes back [`MEDIA_NOT_FOUND`] if the project has a volume for its media.
+pub fn trust_media_volume(draft: &mut Draft) {
+    let mut kept = draft.services.iter().flat_map(|service| service.data.values().flatten());
+    if kept.any(|path| file_name(path).starts_with("media")) {
+        draft.checks.retain(|note| note != MEDIA_NOT_FOUND);
     }
 }
 
@@ -207,28 +220,33 @@ pub fn check_log_files(draft: &mut Draft) {
 /// Keeps the directories to which `code` saves uploads, and those that the project reserves.
 pub fn keep_uploads(project: &Project<'_>, web: &mut Service, code: &str) {
     let mut folders = captures(UPLOADS, code);
-    let placeholders = project.files().into_iter().filter(|it| matches(r"uploads?/\.\w+$", it));
-    folders.extend(placeholders.map(|path| parent(path).to_owned()));
+    let reserved = |path| capture(r"\A(.*uploads?)/(?:[\w-]+/)?\.\w+\z", path);
+    folders.extend(project.files().into_iter().filter_map(reserved));
+    folders.dedup();
     folders.retain(|it| !project.content_of(it).iter().any(|file| matches(SOURCE_FILE, file)));
     for folder in folders.iter().take(4) {
         web.keep(&format!("./{folder}"));
     }
 }
 
-/// Removes each directory that `service` keeps twice: by an absolute path, and by one that is
-/// relative to `workdir`.
+/// Removes each directory that `service` keeps twice, or that lies within another. Its paths are
+/// absolute, or relative to `workdir`.
 pub fn drop_covered(service: &mut Service, workdir: &str) {
     if workdir.is_empty() {
         return;
     }
-    let kept: Vec<String> = service.data.values().flatten().map(|it| format!("{it}/")).collect();
-    service.data.retain(|_, path| {
-        let Some(relative) = path.as_deref().and_then(|it| it.strip_prefix("./")) else {
-            return true;
-        };
-        let absolute = format!("{}/{relative}/", workdir.trim_end_matches('/'));
-        !kept.iter().any(|folder| absolute.starts_with(folder.as_str()))
-    });
+    let absolute = |path: &str| match path.strip_prefix("./") {
+        Some(relative) => format!("{}/{relative}/", workdir.trim_end_matches('/')),
+        None => format!("{path}/"),
+    };
+    let kept: Vec<String> = service.data.values().flatten().cloned().collect();
+    let covers = |outer: &String, inner: &String| {
+        let is_same = absolute(outer) == absolute(inner);
+        outer != inner
+            && absolute(inner).starts_with(&absolute(outer))
+            && (!is_same || outer.starts_with('/'))
+    };
+    service.data.retain(|_, path| !path.iter().any(|path| kept.iter().any(|it| covers(it, path))));
 }
 
 /// Whether a data directory can have the absolute `path`.

@@ -18,6 +18,8 @@ pub struct Draft {
     pub origin: String,
     /// Whether nothing says how to run the project, so that the user must fill in the command.
     pub is_form: bool,
+    /// Why the files describe development. The draft then counts only if no later provider has one.
+    pub yields: Option<String>,
     /// The directory whose changes start a build. Empty for the whole repository.
     pub watched: String,
     pub build: Build,
@@ -33,6 +35,8 @@ pub struct Draft {
     pub code_checks: Vec<String>,
     /// Files and keys that had no effect.
     pub unused: Vec<String>,
+    /// The services that could not be converted, each with the reason.
+    pub left_out: Vec<(String, String)>,
     /// Variables that the project knows, and that were given no value.
     pub unset: BTreeSet<String>,
 }
@@ -48,6 +52,22 @@ impl Draft {
         let note = note.into();
         self.code_checks.push(note.clone());
         self.check(note);
+    }
+
+    /// Asks the user to check something before all else.
+    pub fn check_first(&mut self, note: impl Into<String>) {
+        self.checks.insert(0, note.into());
+    }
+
+    /// Tells the user, and the reader of the file, that the service `name` could not be converted.
+    pub fn leave_out(&mut self, name: &str, why: &str) {
+        self.check(format!("the service {name} IS LEFT OUT: {why}"));
+        self.left_out.push((name_from(name), why.to_owned()));
+    }
+
+    /// The accessories, and then the services.
+    pub fn programs(&self) -> impl Iterator<Item = &Service> {
+        self.accessories.iter().chain(&self.services)
     }
 
     /// Tells the user that something had no effect.
@@ -76,6 +96,8 @@ pub struct Build {
     pub secrets: Vec<String>,
     /// The file, relative to the repository's root, that determines the downloads.
     pub cache_key: Option<String>,
+    /// The directory for the downloads, if the project's tools would look into `.cache`.
+    pub cache_folder: Option<&'static str>,
     /// The project's own test command, which the file only suggests.
     pub test: Option<String>,
     pub package: Vec<String>,
@@ -95,12 +117,22 @@ pub struct ImageBuild {
 pub struct Service {
     pub name: String,
     pub image: Option<String>,
+    /// Its own image, in a file that builds several.
+    pub build: Option<ImageBuild>,
     pub command: Vec<String>,
     pub args: Vec<String>,
     /// The directory that the built-in file server serves in place of a command.
     pub site: Option<Site>,
-    /// Ports by name. None lets the target choose.
+    /// Ports by name. None leaves the number to the image, or else to the target.
     pub ports: BTreeMap<String, Option<u16>>,
+    /// Whether it must not get the ports of its image, which belong to another command.
+    pub has_no_ports: bool,
+    /// The ports of a developer's machine that led to its port `http`.
+    pub local_ports: Vec<u16>,
+    /// The items of `publish`, which the file only suggests.
+    pub publish: Vec<String>,
+    /// The paths at which it gets files of the commit, by their paths in the repository.
+    pub files: BTreeMap<String, String>,
     pub is_internal: bool,
     pub instances: Option<u32>,
     pub path: Vec<String>,
@@ -125,6 +157,16 @@ impl Service {
         Self { name: name_from(name), ..Self::default() }
     }
 
+    /// Whether it speaks HTTP.
+    pub fn takes_requests(&self) -> bool {
+        self.ports.contains_key("http") || self.site.is_some()
+    }
+
+    /// Whether gateways send it everybody's requests.
+    pub fn is_public(&self) -> bool {
+        self.takes_requests() && !self.is_internal
+    }
+
     /// The command and its arguments, as one text.
     pub fn command_line(&self) -> String {
         [&self.command[..], &self.args[..]].concat().join(" ")
@@ -139,6 +181,17 @@ impl Service {
     pub fn set(&mut self, name: &str, value: impl Into<String>) {
         self.secrets.remove(name);
         self.env.insert(name.to_owned(), value.into());
+    }
+
+    /// Takes those variables of `other` that it lacks.
+    pub fn fill_variables(&mut self, other: &Self) {
+        let lacking = |all: &BTreeMap<String, String>| {
+            Vec::from_iter(all.clone().into_iter().filter(|(name, _)| !self.has_variable(name)))
+        };
+        let [env, secrets, files] = [&other.env, &other.secrets, &other.secret_files].map(lacking);
+        self.env.extend(env);
+        self.secrets.extend(secrets);
+        self.secret_files.extend(files);
     }
 
     /// Fills a variable from a secret.

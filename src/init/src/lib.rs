@@ -3,16 +3,26 @@
 //!
 //! - `providers`: one for each kind of project. The first that recognizes the project fills a draft
 //! - `formats`: Compose files and env files, read as Compose reads them
-//! - `app`: the steps that all providers of a single application share
+//! - `declared`: what the project tells other platforms about production
+//! - `address`: which variables hold the site's own address
+//! - `address_rules`: whether a web server tells visitors by their address
 //! - `draft`, `render` and `report`: the result, as data, as a file and as text for the user
 //! - `variables` and `secrets`: which settings go into the file, and which must stay out of it
 //! - `needs`: the secrets of a pipeline file, and the sources of their values
+//! - `hazards`, `given_variables` and `file_edits`: what stops a launch, and what it adds to a file
+//! - `known_images`: the volumes and variables of published images
 //! - `stores`, `data`, `listening` and `versions`: databases, kept files, probes and images
 
-mod app;
+mod address;
+mod address_rules;
 mod data;
+mod declared;
 mod draft;
+mod file_edits;
 mod formats;
+mod given_variables;
+mod hazards;
+mod known_images;
 mod listening;
 mod needs;
 mod procfile;
@@ -20,6 +30,7 @@ mod project;
 mod providers;
 mod render;
 mod report;
+mod request;
 mod secrets;
 mod stores;
 #[cfg(test)]
@@ -31,35 +42,19 @@ mod versions;
 use swell_pipeline_file::PipelineFile;
 
 pub use self::{
+    address::lacks_host,
     formats::{Malformed, env_file::parse as parse_env_file},
-    needs::{Need, needs},
+    given_variables::GivenVariables,
+    hazards::{Hazard, HazardKind, hazards, hazards_in_code},
+    needs::{Need, needs, optional_secrets},
     project::View,
     providers::provider_names,
     report::Report,
+    request::Request,
     secrets::{Source, replace_markers as compose, variable_for},
     text::{name_from, quote},
-    variables::lacks_host,
 };
 use self::{project::Project, providers::Miss};
-
-/// What the user asked for.
-#[derive(Debug, Clone, Default)]
-pub struct Request {
-    /// The project's directory, relative to the repository's root. Empty for the root itself.
-    pub folder: String,
-    /// The path of the pipeline file, relative to the repository's root.
-    pub file: String,
-    /// The name of the repository's directory, from which the report derives names.
-    pub repository: String,
-    /// The branch to deploy.
-    pub branch: String,
-    /// One of [`provider_names`]. None tries all of them in order.
-    pub provider: Option<String>,
-    /// The environment to deploy to. None means production.
-    pub environment: Option<String>,
-    /// The host that users will type, for an application that lists the hosts it accepts.
-    pub domain: Option<String>,
-}
 
 /// A valid pipeline file, and what the user should know about it.
 #[derive(Debug, Clone)]
@@ -97,10 +92,8 @@ pub fn propose(view: &dyn View, request: &Request) -> Result<Proposal, Error> {
         }
     })?;
 
-    if let Some(domain) = &request.domain {
-        variables::allow_domain(&mut draft, domain);
-    }
     data::check_log_files(&mut draft);
+    data::trust_media_volume(&mut draft);
 
     let environment = request.environment.as_deref().unwrap_or("production");
     let text = render::render(&draft, &request.branch, environment);
@@ -108,8 +101,7 @@ pub fn propose(view: &dyn View, request: &Request) -> Result<Proposal, Error> {
         let first = problems.first().map(|problem| text::printable(&problem.message));
         return Err(Error::Invalid { origin: draft.origin, problem: first.unwrap_or_default() });
     }
-    Ok(Proposal {
-        text,
-        report: Report::of(&draft, &request.repository, &request.folder, &request.file),
-    })
+    let mut report = Report::of(&draft, &request.repository, &request.folder, &request.file);
+    report.launch = report::launch_advice(&draft, &hazards(&text, environment));
+    Ok(Proposal { text, report })
 }

@@ -2,7 +2,8 @@
 
 use crate::{
     draft::{Draft, Service},
-    text::{capture, matches},
+    render::string,
+    text::{capture, matches, regex},
 };
 
 /// A port in a command line.
@@ -21,6 +22,11 @@ const HEALTH_ROUTE: &str = concat!(
     r#"(?:(?i:get|route|handle|handlefunc|mapping)\(\s*["'](?:GET )?/|\bpath\(["'])"#,
     r#"((?:api/)?(?:health|healthz|healthcheck|health-check|up|ready|readyz)/?)["']"#,
 );
+/// The default of `health.start_timeout`, which is also how long Docker's failing probes take to
+/// make a container unhealthy once its `start_period` has ended.
+const START_TIMEOUT_MS: u64 = 90_000;
+/// Maximum of `health.start_timeout` and of `stop.timeout`.
+const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
 fn port(pattern: &str, text: &str) -> Option<u16> {
     capture(pattern, text)?.parse().ok().filter(|port| *port > 0)
@@ -57,8 +63,9 @@ pub fn listen_as_coded(draft: &mut Draft, service: &mut Service, code: &str) {
 /// The note for a service whose port was not found.
 pub fn unknown_port(service: &str) -> String {
     format!(
-        "found no port for {service}: it must listen on the port in the variable PORT, or else \
-         write its number in ports.http; if it serves no HTTP, remove `ports` and `health`"
+        "found no port for {service}: unless its image exposes one, it must listen on the port in \
+         the variable PORT; or write its number in ports.http; if it serves no HTTP, remove \
+         `ports` and `health`"
     )
 }
 
@@ -69,9 +76,60 @@ pub fn probe_path(code: &str) -> String {
 
 /// The path that a container's health check requests from the container itself.
 pub fn path_in_health_check(command: &str) -> Option<String> {
-    let url = r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0)(?::(?:\d+|\$\{[^}]*\}|\$\w+))?(/[A-Za-z0-9_./?=-]*)?";
+    let command = &with_defaults(command);
+    let url = r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0)(?::\d*)?(/[A-Za-z0-9_./?=-]*)?";
     if !matches("curl|wget|http://", command) || !matches(url, command) {
         return None;
     }
     Some(capture(url, command).unwrap_or("/".to_owned()))
+}
+
+/// The port of that request, if it is written as a number.
+pub fn port_in_health_check(command: &str) -> Option<u16> {
+    path_in_health_check(command)?;
+    port(r"(?:localhost|127\.0\.0\.1|0\.0\.0\.0):(\d+)", &with_defaults(command))
+}
+
+/// A line for a shell, as it is if none of its variables is set.
+fn with_defaults(line: &str) -> String {
+    regex(r"\$\{\w+(?::?-([^}]*))?\}|\$\w+").replace_all(line, "$1").into_owned()
+}
+
+/// Probes the path of a container's health check, if that asks the port which takes requests.
+/// Returns whether it does.
+pub fn take_health_check(service: &mut Service, command: &str) -> bool {
+    let Some(own) = service.ports.get("http").copied() else { return false };
+    let is_elsewhere = own.zip(port_in_health_check(command)).is_some_and(|(own, it)| own != it);
+    match path_in_health_check(command) {
+        Some(path) if !is_elsewhere => service.probe.declare(path),
+        _ => return false,
+    }
+    true
+}
+
+/// Whether the number of a port is one that servers use for TLS.
+pub fn is_for_tls(port: u16) -> bool {
+    port % 1000 == 443
+}
+
+/// The one of `ports` that serves HTTP, if nothing else tells: 80, or else the first that may. The
+/// other numbers below 1024 are assigned to other protocols.
+pub fn http_port(ports: &[u16]) -> Option<u16> {
+    let may_serve = |port: &u16| *port >= 1024 && !is_for_tls(*port);
+    if ports.contains(&80) { Some(80) } else { ports.iter().copied().find(may_serve) }
+}
+
+/// The `health.start_timeout` for a container's start period. None if the default covers that,
+/// which gives a first start more time than a number would.
+pub fn start_timeout(period_ms: u64) -> Option<String> {
+    let limit = period_ms.saturating_add(START_TIMEOUT_MS).min(TIMEOUT_MS_MAX);
+    if period_ms > START_TIMEOUT_MS { timeout(limit) } else { None }
+}
+
+/// A timeout of a pipeline file. None if the file allows none of this length.
+pub fn timeout(milliseconds: u64) -> Option<String> {
+    let units = [(60_000, "m"), (1000, "s"), (1, "ms")];
+    let (size, unit) = units.into_iter().find(|(size, _)| milliseconds.is_multiple_of(*size))?;
+    let is_allowed = (100..=TIMEOUT_MS_MAX).contains(&milliseconds);
+    is_allowed.then(|| string(&format!("{}{unit}", milliseconds / size)))
 }

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use swell_pipeline_file::PipelineFile;
 
 use crate::{
-    Request, View,
     draft::Draft,
-    project::Project,
+    file_edits::rest_of_line,
+    project::{Project, View},
     providers,
-    secrets::{Source, is_own_key, secrets_in},
+    request::Request,
+    secrets::{Source, is_own_key, secrets_in, variable_for},
     text::{matches, printable},
 };
 
@@ -32,6 +33,12 @@ impl Need {
     /// Whether the file names the secret, so that the cluster must have it.
     pub fn is_named(&self) -> bool {
         self.is_for_builds || !self.variables.is_empty()
+    }
+
+    /// The variables under which an env file may have the value of the secret `name`, best first.
+    pub fn keys(&self, name: &str) -> Vec<String> {
+        let own = [name.to_ascii_uppercase(), variable_for(name)];
+        self.variables.iter().cloned().chain(own).collect()
     }
 
     /// The names of the secrets from which it is composed.
@@ -73,6 +80,27 @@ pub fn needs(view: &dyn View, request: &Request, file: &PipelineFile) -> BTreeMa
     needs
 }
 
+/// The secrets that the application runs without: each line of `text` that names one ends with the
+/// comment `# optional`. `file` was parsed from `text`.
+pub fn optional_secrets(text: &str, file: &PipelineFile) -> BTreeSet<String> {
+    let services = file.service.iter().map(|(name, it)| ("service", name.as_str(), &it.secrets));
+    let accessories =
+        file.accessory.iter().map(|(name, it)| ("accessory", name.as_str(), &it.secrets));
+    let tasks = file.task.iter().map(|(name, it)| ("task", name.as_str(), &it.secrets));
+
+    let mut optional = named_by(file);
+    optional.retain(|_, need| !need.is_for_builds);
+    for (kind, name, secrets) in services.chain(accessories).chain(tasks) {
+        for (variable, secret) in secrets {
+            let rest = rest_of_line(text, &[kind, name, "secrets", variable]).unwrap_or_default();
+            if !matches(r"#\s*optional\b", rest) {
+                optional.remove(secret.name());
+            }
+        }
+    }
+    optional.into_keys().collect()
+}
+
 /// The secrets that `file` names, as if only the user knew their values.
 fn named_by(file: &PipelineFile) -> BTreeMap<String, Need> {
     let mut needs: BTreeMap<String, Need> = BTreeMap::new();
@@ -108,4 +136,28 @@ fn has_same_accessories(draft: &Draft, file: &PipelineFile) -> bool {
     let drafted: BTreeSet<&str> = draft.accessories.iter().map(|it| it.name.as_str()).collect();
     let written: BTreeSet<&str> = file.accessory.keys().map(|name| name.as_str()).collect();
     drafted == written
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secret_is_optional_only_if_every_use_says_so() {
+        let text = r#"
+            [service.web]
+            command = ["web"]
+            secrets.MAPS = "maps"  # optional
+            secrets.CERT = { file = "cert" }  # optional: for the bank
+            secrets.MAIL = "mail"  # optional
+            secrets.KEY = "key"  # not optional
+
+            [service.mailer]
+            command = ["mailer"]
+            secrets.MAIL = "mail"
+        "#;
+        let optional = optional_secrets(text, &PipelineFile::parse(text).unwrap());
+        assert_eq!(Vec::from_iter(optional), ["cert", "maps"]);
+    }
 }

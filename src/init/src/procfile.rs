@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Maximum number of processes that are read.
-const PROCESSES_MAX: usize = 32;
+pub const PROCESSES_MAX: usize = 32;
 
 /// The names and command lines in the project's Procfile.
 pub fn processes(project: &Project<'_>) -> Vec<(String, String)> {

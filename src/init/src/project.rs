@@ -13,7 +13,8 @@ const CODE_BYTES_MAX: usize = 4 << 20;
 /// Paths that say nothing about how the application runs.
 const NOT_THE_APPLICATION: &str = concat!(
     r"(^|/)(\.[^/]+|node_modules|venv|vendor|libs|target|dist|static|docs?|examples?|e2e|spec|",
-    r"tests?|__tests__|fixtures)/|(^|/)(test_[^/]*|tests\.py|conftest\.py)$|[._](test|spec|min)\.",
+    r"tests?|__tests__|fixtures)/|(^|/)(test_[^/]*|tests\.py|conftest\.py)$|[._](test|spec|min)\.|",
+    r"^(bin|scripts|tools)/[^/]*\.py$",
 );
 
 /// A repository, and the machine on which it is checked out.

@@ -18,9 +18,12 @@ const PROBE_INTERVAL: &str = "10s";
 
 /// The text of the file, which deploys `branch` to `environment`.
 pub fn render(draft: &Draft, branch: &str, environment: &str) -> String {
-    let mut file = File::default();
+    let mut file = File { text: String::new(), draft };
     file.comment("How Groundswell builds, runs and deploys this project.");
     file.comment("`swell validate` checks this file.");
+    for (name, why) in &draft.left_out {
+        file.comment(&format!("left out: {name}: {why}"));
+    }
     if !draft.watched.is_empty() {
         file.list("paths", &[format!("{}/**", draft.watched)]);
     }
@@ -46,7 +49,7 @@ pub fn render(draft: &Draft, branch: &str, environment: &str) -> String {
     file.line(format!("[deploy.{}]", key(environment)));
     file.list("auto", &[branch.to_owned()]);
     file.optional("before", &draft.before);
-    file.0
+    file.text
 }
 
 /// A text as a TOML value.
@@ -59,13 +62,15 @@ fn key(name: &str) -> String {
     if is_bare { name.to_owned() } else { string(name) }
 }
 
-#[derive(Default)]
-struct File(String);
+struct File<'d> {
+    text: String,
+    draft: &'d Draft,
+}
 
-impl File {
+impl File<'_> {
     fn line(&mut self, line: impl AsRef<str>) {
-        self.0 += line.as_ref();
-        self.0.push('\n');
+        self.text += line.as_ref();
+        self.text.push('\n');
     }
 
     fn comment(&mut self, comment: &str) {
@@ -113,16 +118,22 @@ impl File {
     }
 
     fn build(&mut self, build: &Build) {
+        let cache = build.cache_folder.unwrap_or(".cache");
         if let Some(dockerfile) = &build.dockerfile {
             self.section("Services and tasks without `image` run the image that this builds.");
             self.line("[build]");
-            self.dockerfile(dockerfile);
+            self.dockerfile("", dockerfile);
+            self.network(build);
+        } else if self.draft.programs().any(|service| service.build.is_some()) {
+            self.section("These settings hold for the `build` of each service.");
+            self.line("[build]");
             self.network(build);
         } else if !build.run.is_empty() {
             self.section("Each phase is a shell script, which runs in a clean checkout.");
             self.line("[build]");
             self.optional("image", &build.image);
-            self.script(Some("export XDG_CACHE_HOME=$PWD/.cache"), &build.folder, &build.run);
+            let export = format!("export XDG_CACHE_HOME=$PWD/{cache}");
+            self.script(Some(&export), &build.folder, &build.run);
             self.network(build);
             self.table("env", &build.env);
         }
@@ -131,7 +142,7 @@ impl File {
             self.section("Downloads are kept from one build to the next.");
             self.line("[[cache]]");
             self.list("key", std::slice::from_ref(cache_key));
-            self.list("paths", &[".cache".to_owned()]);
+            self.list("paths", &[cache.to_owned()]);
         }
         if let Some(test) = &build.test {
             self.section("To let a failing test stop the deploy, enable these lines.");
@@ -147,13 +158,13 @@ impl File {
         }
     }
 
-    fn dockerfile(&mut self, build: &ImageBuild) {
-        self.text("dockerfile", &build.path);
+    fn dockerfile(&mut self, prefix: &str, build: &ImageBuild) {
+        self.text(&format!("{prefix}dockerfile"), &build.path);
         if !build.context.is_empty() {
-            self.text("context", &build.context);
+            self.text(&format!("{prefix}context"), &build.context);
         }
-        self.optional("target", &build.target);
-        self.table("args", &build.args);
+        self.optional(&format!("{prefix}target"), &build.target);
+        self.table(&format!("{prefix}args"), &build.args);
     }
 
     fn network(&mut self, build: &Build) {
@@ -172,23 +183,43 @@ impl File {
             return self.proxy(service);
         }
         self.optional("image", &service.image);
+        if let Some(build) = &service.build {
+            self.dockerfile("build.", build);
+        }
         self.list("command", &service.command);
         self.list("args", &service.args);
         self.list("path", &service.path);
-        for (name, port) in &service.ports {
-            let port = port.map_or(string("auto"), |number| number.to_string());
-            self.line(format!("ports.{name} = {port}"));
-        }
+        self.ports(service);
         self.proxy(service);
         if let Some(instances) = service.instances {
             self.line(format!("instances = {instances}"));
         }
+        self.table("files", &service.files);
         self.data(service);
         self.probe(service);
         for (name, value) in &service.other {
             self.line(format!("{name} = {value}"));
         }
         self.variables(service);
+    }
+
+    fn ports(&mut self, service: &Service) {
+        let runs_image = self.draft.build.package.is_empty();
+        if runs_image && Vec::from_iter(service.ports.values()) == [&None] {
+            self.comment("The port is the one that the image exposes, or else the one in PORT.");
+        } else if service.has_no_ports && service.ports.is_empty() {
+            self.line("ports = {}");
+        } else {
+            for (name, port) in &service.ports {
+                let port = port.map_or(string("auto"), |number| number.to_string());
+                self.line(format!("ports.{name} = {port}"));
+            }
+        }
+        if !service.publish.is_empty() {
+            let items = Vec::from_iter(service.publish.iter().map(|item| string(item)));
+            self.comment("Enable the next line once an operator has granted these ports.");
+            self.comment(&format!("publish = [{}]", items.join(", ")));
+        }
     }
 
     fn proxy(&mut self, service: &Service) {
@@ -218,6 +249,9 @@ impl File {
     fn probe(&mut self, service: &Service) {
         let probe = &service.probe;
         self.optional("health.http", &probe.path);
+        if probe.path.is_some() && service.ports.len() > 1 {
+            self.text("health.port", "http");
+        }
         self.list("health.command", &probe.command);
         if probe.path.is_some() {
             if !probe.is_declared {
@@ -235,7 +269,10 @@ impl File {
 
     fn variables(&mut self, service: &Service) {
         self.table("env", &service.env);
-        self.table("secrets", &service.secrets);
+        for (variable, secret) in &service.secrets {
+            let remark = if self.draft.secrets.is_optional(secret) { "  # optional" } else { "" };
+            self.line(format!("secrets.{} = {}{remark}", key(variable), string(secret)));
+        }
         for (variable, secret) in &service.secret_files {
             self.line(format!("secrets.{variable} = {{ file = {} }}", string(secret)));
         }

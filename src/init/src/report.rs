@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::{
     draft::{Draft, Service},
+    hazards::{DEBUG_IN_CODE, Hazard, HazardKind},
     text::{file_name, name_from, printable, quote},
 };
 
@@ -34,6 +35,9 @@ pub struct Report {
     pub setup: Vec<String>,
     /// Shell commands that set the secrets. They must run in one shell, after `setup`.
     pub secrets: Vec<String>,
+    /// What `swell launch` would do, and what it needs for that.
+    #[serde(skip)]
+    pub launch: String,
 }
 
 impl Report {
@@ -66,8 +70,40 @@ impl Report {
             unset: draft.unset.iter().filter(is_unset).map(|name| printable(name)).collect(),
             setup: clean(&[format!("swell repo create {repository}"), create]),
             secrets: clean(&draft.secrets.commands(&used, &draft.build.secrets, &pipeline)),
+            launch: String::new(),
         }
     }
+}
+
+/// Offers `swell launch`, with all that would keep it from serving `draft`.
+pub(crate) fn launch_advice(draft: &Draft, hazards: &[Hazard]) -> String {
+    let stop = |what: &str, kind: HazardKind| {
+        format!("it stops for {what}: change that, or accept it with {}", kind.flag())
+    };
+    let of_file = |it: &Hazard| stop(&format!("{} ({})", it.service, it.detail), it.kind);
+    let mut limits = Vec::from_iter(hazards.iter().map(of_file));
+    let in_code = draft.checks.iter().filter_map(|note| note.strip_prefix(DEBUG_IN_CODE));
+    limits.extend(in_code.map(|note| stop(&format!("the code ({note})"), HazardKind::Debug)));
+
+    let names = |is_wanted: fn(&Service) -> bool| {
+        Vec::from_iter(draft.services.iter().filter(|it| is_wanted(it)).map(|it| it.name.as_str()))
+    };
+    match (&names(Service::is_public)[..], &names(Service::takes_requests)[..]) {
+        (_, []) | ([_], _) => {}
+        ([], internal) => limits.push(format!(
+            "no service is public: to let anybody reach one, add `--publish {}`",
+            if let [only] = internal { only } else { "SERVICE" }
+        )),
+        (public, _) if public.contains(&"web") => {}
+        (public, _) => limits.push(format!(
+            "with --domain, add `--publish SERVICE` to say which of {} gets it",
+            public.join(", ")
+        )),
+    }
+
+    let but = if limits.is_empty() { "" } else { ", but:" };
+    let lines = limits.iter().map(|line| format!("\n  - {}", printable(line)));
+    format!("`swell launch` does all of this for you{but}{}", String::from_iter(lines))
 }
 
 fn summary(draft: &Draft) -> Vec<String> {
@@ -100,11 +136,13 @@ fn describe(service: &Service) -> String {
         _ if !command.is_empty() => command.trim().lines().last().unwrap_or_default().to_owned(),
         _ => "the image's command".to_owned(),
     }];
+    parts.extend(service.build.iter().map(|build| format!("built from {}", build.path)));
     parts.extend(service.ports.values().flatten().map(|port| format!("port {port}")));
     if service.is_internal {
         parts.push("internal".to_owned());
     }
     parts.extend(service.probe.path.iter().map(|path| format!("probed at {path}")));
+    parts.extend(service.files.keys().map(|path| format!("mounts {path}")));
     for (name, path) in &service.data {
         parts.push(format!("keeps {}", path.clone().unwrap_or(format!("${{data}}/{name}"))));
     }

@@ -31,17 +31,19 @@ pub enum Source {
     Composed(String),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Secret {
     name: String,
     source: Source,
     /// The value that the project gives it. Equal values of one password share a secret.
     value: String,
     is_password: bool,
+    /// Whether the application runs without it.
+    is_optional: bool,
 }
 
 /// The secrets that were found. Only those that a service uses are reported.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct Secrets(Vec<Secret>);
 
 /// Whether a variable of this name usually holds a secret.
@@ -66,7 +68,8 @@ pub fn is_public_name(name: &str) -> bool {
 /// Whether the variable is a key with which the application signs its own data.
 pub fn is_own_key(name: &str) -> bool {
     let owner = "(APP|AUTH|BETTER_AUTH|COOKIE|CSRF|DJANGO|FLASK|JWT|NEXTAUTH|SESSION|TOKEN)";
-    matches(&format!("^({owner}_)?SECRET(_KEY(_BASE)?)?$|^(ACCESS|REFRESH)_TOKEN_SECRET$"), name)
+    let others = "^(ACCESS|REFRESH)_TOKEN_SECRET$|_(COOKIE|SESSION)_SECRET$";
+    matches(&format!("^({owner}_)?SECRET(_KEY(_BASE)?)?$|{others}"), name)
 }
 
 /// Whether `value` is a word such as `true`, which cannot be a secret.
@@ -118,6 +121,7 @@ impl Secrets {
             source,
             value: String::new(),
             is_password: false,
+            is_optional: false,
         })
     }
 
@@ -157,6 +161,7 @@ impl Secrets {
                 source,
                 value: value.to_owned(),
                 is_password,
+                is_optional: false,
             }),
         }
     }
@@ -166,6 +171,26 @@ impl Secrets {
         if let Some(secret) = self.0.iter_mut().find(|secret| secret.name == name) {
             secret.source = source;
         }
+    }
+
+    /// Records that the application runs without the secret `name`, if only the user knows that.
+    pub fn make_optional(&mut self, name: &str) {
+        if let Some(secret) = self.0.iter_mut().find(|secret| secret.name == name) {
+            secret.is_optional = true;
+        }
+    }
+
+    /// Whether the secret `name` may stay empty.
+    pub fn is_optional(&self, name: &str) -> bool {
+        let is_it = |it: &Secret| it.name == name && matches!(it.source, Source::User(_));
+        self.0.iter().any(|secret| is_it(secret) && secret.is_optional)
+    }
+
+    /// The names of the composed secrets that contain `text`.
+    pub fn composed_with(&self, text: &str) -> Vec<String> {
+        let has_it =
+            |it: &&Secret| matches!(&it.source, Source::Composed(all) if all.contains(text));
+        self.0.iter().filter(has_it).map(|secret| secret.name.clone()).collect()
     }
 
     /// Conceals the value of a variable.
@@ -248,9 +273,10 @@ impl Secrets {
             of_services.iter().flat_map(|name| self.parts_of(name)).collect();
         let mut assignments = Vec::new();
         let mut commands = Vec::new();
-        for Secret { name, source, .. } in &self.0 {
+        for Secret { name, source, is_optional, .. } in &self.0 {
             let mut value = value_in_shell(source);
             let mut comment = match source {
+                Source::User(what) if *is_optional => format!("  # optional: {what}"),
                 Source::User(what) => format!("  # {what}"),
                 _ => String::new(),
             };

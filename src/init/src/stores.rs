@@ -47,6 +47,9 @@ const MONGO: Store = Store {
     data: "/data/db",
 };
 
+/// The address of the accessory `redis`.
+const REDIS_URL: &str = "redis://redis:6379/0";
+
 const fn store(name: &'static str, port: u16, data: &'static str) -> Store {
     Store { images: name, program: name, port, data }
 }
@@ -83,15 +86,19 @@ impl Store {
         [POSTGRES, MYSQL].contains(self)
     }
 
-    /// Gives `accessory` the store's usual port, data directory and stop signal, if it lacks them.
-    pub fn complete(&self, draft: &mut Draft, accessory: &mut Service) {
-        accessory.ports.entry("main".to_owned()).or_insert(Some(self.port));
-        let image = accessory.image.clone().unwrap_or_default();
+    /// Whether this module knows how to set the store up, and how applications reach it.
+    pub fn can_be_connected(&self) -> bool {
+        [POSTGRES, MYSQL, REDIS, MONGO].contains(self)
+    }
+
+    /// Gives `accessory` the store's usual data directory and stop signal, if it lacks them.
+    /// `image` is the one that it runs, or on which its build is based.
+    pub fn complete(&self, draft: &mut Draft, accessory: &mut Service, image: &str) {
         let mut data = self.data;
         if *self == POSTGRES {
             // With SIGTERM, PostgreSQL waits for its idle clients.
             accessory.other.entry("stop.signal").or_insert(string("INT"));
-            let major = capture(r":(?:.*pg)?(\d+)", &image).and_then(|it| it.parse::<u32>().ok());
+            let major = capture(r":(?:.*pg)?(\d+)", image).and_then(|it| it.parse::<u32>().ok());
             if major.is_none_or(|major| major >= 18) {
                 data = "/var/lib/postgresql";
                 keep_old_postgres_path(accessory);
@@ -131,41 +138,113 @@ pub struct Evidence<'e> {
     pub example: &'e EnvFile,
     /// Whether its code or its dependencies mention SQLite.
     pub knows_sqlite: bool,
+    /// The images of the stores that it declares for production.
+    pub declared: &'e [String],
+    /// The images of the stores that its developers run.
+    pub tried: &'e [String],
+    /// Whether it may need stores that no file names.
+    pub may_guess: bool,
+    /// The variables that its image sets.
+    pub given: &'e BTreeSet<String>,
 }
 
-/// Adds an accessory for each store that the application has both a client and a variable for.
+impl Evidence<'_> {
+    fn declares(&self, store: &Store) -> bool {
+        self.declared.iter().any(|image| Store::of_image(image) == Some(store))
+    }
+
+    /// The image that the project runs for `store`, if that has a version, or else `usual`.
+    fn image(&self, store: &Store, usual: &str) -> String {
+        let is_it =
+            |image: &&String| Store::of_image(image) == Some(store) && matches(r":.*\d", image);
+        self.declared.iter().chain(self.tried).find(is_it).cloned().unwrap_or(usual.to_owned())
+    }
+}
+
+/// The kind of store that `accessory` is, unless it is built.
+pub fn store_of(accessory: &Service) -> Option<&'static Store> {
+    Store::of_image(accessory.image.as_deref()?)
+}
+
+/// Adds an accessory for each store that the application declares, or has both a client and a
+/// variable for. A variable that has a value already says where the store is, so it gets none.
 pub fn attach(draft: &mut Draft, web: &mut Service, evidence: &Evidence<'_>) {
-    attach_sql(draft, web, evidence);
+    if !draft.accessories.iter().filter_map(store_of).any(Store::is_sql) {
+        attach_sql(draft, web, evidence);
+    }
 
     let named = |pattern| evidence.variables.iter().filter(move |name| matches(pattern, name));
+    let has = |draft: &Draft, store| draft.accessories.iter().any(|it| store_of(it) == Some(store));
     let urls: Vec<_> = named("^((RQ_)?REDIS\\w*|CELERY_BROKER|BROKER)_UR[LI]$").collect();
     let hosts: Vec<_> = named("^REDIS_HOST$").collect();
     let has_client = matches(r"(?i)\b(io|p)?redis\b|sidekiq|\bbull(mq)?\b", evidence.dependencies);
-    if has_client && urls.len() + hosts.len() > 0 {
-        add(draft, &REDIS, accessory("redis", "redis:7"));
-        urls.iter().for_each(|name| web.set(name, "redis://redis:6379/0"));
+    let is_placed = urls.iter().chain(&hosts).any(|name| web.has_variable(name));
+    let is_likely = evidence.may_guess && has_client && urls.len() + hosts.len() > 0 && !is_placed;
+    if !has(draft, &REDIS) && (is_likely || evidence.declares(&REDIS)) {
+        add(draft, &REDIS, Service::named("redis"), "redis:7", evidence);
+        // Further variables ask for a second server, or for TLS.
+        let has_main = urls.iter().any(|name| *name == "REDIS_URL");
+        let is_further = |name: &str| has_main && matches("^REDIS_\\w+_UR[LI]$", name);
+        urls.iter().filter(|it| !is_further(it)).for_each(|name| web.set(name, REDIS_URL));
         hosts.iter().for_each(|name| web.set(name, "redis"));
     }
 
-    if matches("(?i)mongo", evidence.dependencies)
+    if !has(draft, &MONGO)
+        && (evidence.may_guess && matches("(?i)mongo", evidence.dependencies)
+            || evidence.declares(&MONGO))
         && let Some(name) =
             named("^(MONGO\\w*|DATABASE|DB)_UR[LI]$").find(|it| !web.has_variable(it))
     {
-        add(draft, &MONGO, accessory("mongo", "mongo:8"));
+        add(draft, &MONGO, Service::named("mongo"), "mongo:8", evidence);
         web.set(name, "mongodb://mongo:27017/app");
     }
 }
 
-fn accessory(name: &str, image: &str) -> Service {
-    Service { image: Some(image.to_owned()), ..Service::named(name) }
+/// Sets the variable `name` to a `property` of the accessory that [`attach`] has added for `image`.
+/// Returns whether there is such a property.
+pub fn connect(
+    draft: &mut Draft,
+    web: &mut Service,
+    name: &str,
+    image: &str,
+    property: &str,
+) -> bool {
+    let Some(store) = Store::of_image(image) else { return false };
+    let mut accessories = draft.accessories.iter();
+    let Some(accessory) = accessories.find(|it| store_of(it) == Some(store)) else { return false };
+    let password = accessory.secrets.get("POSTGRES_PASSWORD").cloned();
+    match (property, password) {
+        ("host", _) => web.set(name, accessory.name.clone()),
+        ("port", _) => web.set(name, store.port.to_string()),
+        ("user" | "database", Some(_)) => web.set(name, "app"),
+        ("password", Some(password)) => web.set_secret(name, password),
+        ("connectionString", Some(password)) => {
+            let url = sql_url(store, name, "", "", &password);
+            web.set_secret(name, draft.secrets.add(name, Source::Composed(url)));
+        }
+        ("connectionString", None) if *store == REDIS => web.set(name, REDIS_URL),
+        _ => return false,
+    }
+    true
 }
 
-fn add(draft: &mut Draft, store: &Store, mut accessory: Service) {
-    store.complete(draft, &mut accessory);
-    draft.check(format!(
-        "accessory.{} is a guess from the dependencies; to use a server that you have, remove it",
-        accessory.name
-    ));
+fn add(
+    draft: &mut Draft,
+    store: &Store,
+    mut accessory: Service,
+    usual: &str,
+    evidence: &Evidence<'_>,
+) {
+    let image = evidence.image(store, usual);
+    accessory.ports.insert("main".to_owned(), Some(store.port));
+    store.complete(draft, &mut accessory, &image);
+    accessory.image = Some(image);
+    if !evidence.declares(store) {
+        draft.check(format!(
+            "accessory.{} is a guess from the dependencies; to use a server that you have, remove it",
+            accessory.name
+        ));
+    }
     draft.accessories.push(accessory);
 }
 
@@ -180,13 +259,18 @@ fn attach_sql(draft: &mut Draft, web: &mut Service, evidence: &Evidence<'_>) {
     let has_host = |prefix: &&str| {
         let host = format!("{prefix}HOST");
         let is_needed = evidence.variables.contains(&host) && !evidence.knows_sqlite;
-        is_needed || evidence.example.get(&host).is_some()
+        is_needed
+            || evidence.example.get(&host).is_some()
+            || evidence.variables.contains(&host) && !evidence.declared.is_empty()
     };
     let prefix = prefixes.into_iter().find(has_host);
 
-    let postgres = r#"(?i)psycopg|asyncpg|postgres|["' ]pg["' ]|lib/pq|/pgx|pgsql"#;
+    let postgres = r#"(?i)psycopg|asyncpg|postgre[sx]|["' ]pg["' ]|lib/pq|/pgx|pgsql"#;
     let has_mysql = matches("(?i)mysql|mariadb", evidence.dependencies);
-    let store = if matches(postgres, evidence.dependencies)
+    let declared = [&POSTGRES, &MYSQL].into_iter().find(|store| evidence.declares(store));
+    let store = if let Some(store) = declared {
+        store
+    } else if matches(postgres, evidence.dependencies)
         && !(has_mysql && example.starts_with("mysql"))
     {
         &POSTGRES
@@ -195,13 +279,27 @@ fn attach_sql(draft: &mut Draft, web: &mut Service, evidence: &Evidence<'_>) {
     } else {
         return;
     };
-    if matches("^(sqlite|file)", example) || urls.is_empty() && prefix.is_none() {
+    let host = prefix.map(|prefix| format!("{prefix}HOST"));
+    let is_set = |name: &String| web.has_variable(name) || evidence.given.contains(name);
+    if declared.is_none() && urls.iter().copied().chain(&host).any(is_set) {
+        return;
+    }
+    let is_nameless = urls.is_empty() && prefix.is_none();
+    if declared.is_none() && (matches("^(sqlite|file)", example) || is_nameless) {
         let note = "the project has a client for a database server, but no variable was found that names one";
         return draft.check(format!("{note}; if it needs one, add an accessory"));
     }
 
     let password = draft.secrets.add("db_password", Source::Random);
-    add(draft, store, sql_accessory(store, &password));
+    let usual = if *store == POSTGRES { "postgres:17" } else { "mysql:8.4" };
+    add(draft, store, sql_accessory(store, &password), usual, evidence);
+    // The accessory has no certificate, and some applications ask for one unless they are told.
+    if *store == POSTGRES && evidence.variables.contains("PGSSLMODE") {
+        web.set("PGSSLMODE", "disable");
+    }
+    // Some applications refuse a URL together with its parts, unless their example has both.
+    let has_example = host.is_some_and(|host| evidence.example.get(&host).is_some());
+    let prefix = if urls.is_empty() || has_example { prefix } else { None };
     for name in urls {
         let url = sql_url(store, name, example, evidence.dependencies, &password);
         web.set_secret(name, draft.secrets.add(name, Source::Composed(url)));
@@ -213,12 +311,12 @@ fn attach_sql(draft: &mut Draft, web: &mut Service, evidence: &Evidence<'_>) {
 
 fn sql_accessory(store: &Store, password: &str) -> Service {
     if *store == POSTGRES {
-        let mut db = accessory("db", "postgres:17");
+        let mut db = Service::named("db");
         db.set("POSTGRES_USER", "app");
         db.set_secret("POSTGRES_PASSWORD", password.to_owned());
         return db;
     }
-    let mut db = accessory("db", "mysql:8.4");
+    let mut db = Service::named("db");
     db.set("MYSQL_USER", "app");
     db.set("MYSQL_DATABASE", "app");
     db.set_secret("MYSQL_PASSWORD", password.to_owned());
@@ -253,7 +351,8 @@ fn sql_url(
         "mysql" if has("gem .mysql2") => "2",
         _ => "",
     };
-    let scheme = capture(r"^([a-z0-9+]+)://", example).unwrap_or(format!("{usual}{driver}"));
+    let scheme = capture(r"^((?:postgres|mysql|maria|ecto)[a-z0-9+]*)://", example)
+        .unwrap_or(format!("{usual}{driver}"));
     let options = if has("lib/pq") { "?sslmode=disable" } else { "" };
     format!("{scheme}://app:{password}@db:{}/app{options}", store.port)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
+    address,
     draft::{Draft, Service},
     formats::{
         Malformed,
@@ -14,21 +15,24 @@ use crate::{
     text::{capture, captures, literal, matches},
 };
 
-/// The hosts at which gateways and `swell dev` reach a service that has no domain yet.
-pub const OWN_HOSTS: [&str; 2] = ["${service}.${pipeline}.${environment}", ".localhost"];
-/// The advice for a list of hosts.
-const ADD_HOST: &str = "add the host name that your users will type";
 /// The ways in which languages read a variable. The group is its name.
 const READS: &str = concat!(
-    r#"(?:\b(?:environ|ENV)(?:\.get|\.fetch)?|\b(?:[gG]et[eE]nv|LookupEnv|env::var)|[ (]config|"#,
+    r#"(?:\b(?:environ|ENV)(?:\.get|\.fetch)?|"#,
+    r#"\b(?:[gG]et_?[eE]nv|fetch_env!?|LookupEnv|env::var)|"#,
+    r#"[ (]config|"#,
     r#"\benv\w*(?:\.\w+)?)[(\[]\s*['"]([A-Z][A-Z0-9_]+)['"]|process\.env\.([A-Z][A-Z0-9_]+)"#,
 );
 /// The reads that fail if the variable is not set, and the fields of Pydantic's settings without a
 /// default.
 const REQUIRES: &str = concat!(
     r#"environ\[['"]([A-Z][A-Z0-9_]+)['"]\](?:[^ ]|$| [^=])|"#,
-    r#"ENV\.fetch\(['"]([A-Z][A-Z0-9_]+)['"]\)\s*$|^    ([A-Z][A-Z0-9_]+): \w+$"#,
+    r#"ENV\.fetch\(['"]([A-Z][A-Z0-9_]+)['"]\)\s*$|^    ([A-Z][A-Z0-9_]+): \w+$|"#,
+    r#"fetch_env!\("([A-Z][A-Z0-9_]+)"|get_env\("([A-Z][A-Z0-9_]+)"\) *\|\|\s*raise|"#,
+    r"^\s*([A-Z][A-Z0-9_]+): *z\.string\(\)(?:\.(?:min|url)\(\d*\))*,?$",
 );
+/// Secrets that protect the application's own data, so that it cannot do without them.
+const PROTECTS: &str =
+    "ENCRYPT|SALT|PEPPER|SIGNING|MASTER|ADMIN|(DB|DATABASE|SQL|POSTGRES|REDIS).*PASS";
 /// Variables that Groundswell, a shell or another platform sets, or that configure Docker itself.
 const NOT_OURS: &str =
     "^(PORT|HOME|PATH|USER|PWD|CI|DYNO|HOSTNAME|(SWELL|COMPOSE|DOCKER|HEROKU|BUNDLE)_.*)$";
@@ -85,6 +89,10 @@ impl Values for ForProduction<'_> {
         if self.overridden.contains(name) {
             return self.draft.secrets.conceal_variable(name, value);
         }
+        // This machine's address is not that of the deployment, whatever it is.
+        if let Some(own) = address::stand_in(name, if is_private { "" } else { value }) {
+            return own;
+        }
         let value = concealed(self.draft, name, value);
         let is_harmless = is_switch(&value) || matches(r"\A(\d{1,5}|production)\z", &value);
         if is_private && !is_harmless && !has_secrets(&value) {
@@ -99,6 +107,8 @@ impl Values for ForProduction<'_> {
         let secrets = &mut self.draft.secrets;
         Some(if name == "PWD" {
             ".".to_owned()
+        } else if let Some(own) = address::stand_in(name, "") {
+            own
         } else if is_own_key(name) || is_secret_name(name) && (is_required || is_for_a_store) {
             marker(&secrets.add_variable(name, ""))
         } else if is_required {
@@ -112,19 +122,28 @@ impl Values for ForProduction<'_> {
 
 /// Conceals `value`, and turns off a switch for development.
 pub fn concealed(draft: &mut Draft, name: &str, value: &str) -> String {
+    if let Some(changed) = for_production(name, value) {
+        draft.check(format!("{name} is changed, because `{value}` is for development"));
+        changed.to_owned()
+    } else if value.is_empty() && is_own_key(name) {
+        marker(&draft.secrets.add_variable(name, ""))
+    } else {
+        draft.secrets.conceal_variable(name, value)
+    }
+}
+
+/// The value that replaces `value`, if that is a switch for development.
+pub fn for_production(name: &str, value: &str) -> Option<&'static str> {
     let is_mode = matches("(^|_)(ENV|ENVIRONMENT)$", name);
     let is_debug = matches("(^|_)(DEBUG|RELOAD)$", name);
-    let changed = match value {
+    Some(match value {
         "development" | "dev" | "local" if is_mode => "production",
         "true" if is_debug => "false",
         "True" if is_debug => "False",
         "on" if is_debug => "off",
         "1" if is_debug => "0",
-        "" if is_own_key(name) => return marker(&draft.secrets.add_variable(name, "")),
-        _ => return draft.secrets.conceal_variable(name, value),
-    };
-    draft.check(format!("{name} is changed, because `{value}` is for development"));
-    changed.to_owned()
+        _ => return None,
+    })
 }
 
 /// Gives `service` a variable of an example, unless it describes the developer's machine.
@@ -144,52 +163,35 @@ pub fn assign(draft: &mut Draft, service: &mut Service, name: &str, value: &str)
     if let Some(secret) = draft.secrets.holding(name, value) {
         service.set_secret(name, secret);
     } else if value.is_empty() {
-        service.env.remove(name);
-        draft.unset.insert(name.to_owned());
-    } else if name.ends_with("ALLOWED_HOSTS") && value != "*" && !value.starts_with('[') {
-        let separator = if value.contains(' ') && !value.contains(',') { " " } else { "," };
-        allow_own_hosts(draft, service, name, &[&literal(value)], separator);
+        leave_unset(draft, service, name);
     } else {
         service.set(name, literal(value));
+    }
+}
+
+/// Reports a variable without a value, unless its name says that it holds the site's address.
+pub fn leave_unset(draft: &mut Draft, service: &mut Service, name: &str) {
+    if let Some(own) = address::stand_in(name, "") {
+        return service.set(name, own);
+    }
+    service.env.remove(name);
+    draft.unset.insert(name.to_owned());
+}
+
+/// Lets those secrets of `service` stay empty that only an example names, and that `code` does not
+/// insist on. `names` are the variables of the example.
+pub fn make_optional(draft: &mut Draft, service: &Service, names: &[String], code: &str) {
+    let required = captures(REQUIRES, code);
+    for name in names.iter().filter(|name| !required.contains(name) && !matches(PROTECTS, name)) {
+        if let Some(secret) = service.secrets.get(name) {
+            draft.secrets.make_optional(secret);
+        }
     }
 }
 
 /// Whether a pipeline file allows a variable of this name.
 pub fn is_name(name: &str) -> bool {
     matches(r"\A[A-Za-z_][A-Za-z0-9_]{0,127}\z", name)
-}
-
-/// Sets a variable that lists the hosts which an application accepts.
-pub fn allow_own_hosts(
-    draft: &mut Draft,
-    service: &mut Service,
-    name: &str,
-    others: &[&str],
-    separator: &str,
-) {
-    service.set(name, [&OWN_HOSTS, others].concat().join(separator));
-    draft.check_code(format!("env.{name}: {ADD_HOST}"));
-}
-
-/// Adds `domain` to each list that [`allow_own_hosts`] has made.
-pub fn allow_domain(draft: &mut Draft, domain: &str) {
-    let domain = literal(&domain.replacen("*.", ".", 1));
-    for list in draft.services.iter_mut().flat_map(|service| service.env.values_mut()) {
-        let separator = list.strip_prefix(OWN_HOSTS[0]).and_then(|rest| rest.get(..1));
-        if let Some(separator) = separator {
-            *list = format!("{domain}{separator}{list}");
-        }
-    }
-    draft.checks.retain(|check| !check.ends_with(ADD_HOST));
-}
-
-/// Whether the variable lists the hosts that an application accepts, and `host` is not among them.
-pub fn lacks_host(name: &str, value: &str, host: &str) -> bool {
-    let is_list = name.ends_with("ALLOWED_HOSTS") || value.contains(OWN_HOSTS[0]);
-    let allows = |entry: &str| {
-        entry == "*" || entry == host || entry.starts_with('.') && host.ends_with(entry)
-    };
-    is_list && !value.split([',', ' ', '"', '\'']).any(allows)
 }
 
 /// The variables that `code` reads.
@@ -226,36 +228,50 @@ fn settings_classes(code: &str) -> String {
     captures(r"^class \w+\(BaseSettings\):\n((?:(?:[ \t].*)?\n)+)", code).concat()
 }
 
+/// Removes the blocks of Python that run only if some variable is set.
+fn without_optional_blocks(code: &str) -> String {
+    let depth = |line: &str| line.len() - line.trim_start().len();
+    let mut rest = String::new();
+    let mut lines = code.lines().peekable();
+    while let Some(line) = lines.next() {
+        let mut head = line.to_owned();
+        if line.trim() == "if (" {
+            let is_part = |next: &&str| depth(next) > depth(line) || next.trim() == "):";
+            while let Some(next) = lines.next_if(|next| !head.ends_with(':') && is_part(next)) {
+                head += next;
+            }
+        }
+        if head.contains(" in os.environ")
+            && matches(r"\A\s*if .*:\z", &head)
+            && !head.contains("not ")
+        {
+            let is_inside = |next: &&str| next.trim().is_empty() || depth(next) > depth(line);
+            while lines.next_if(is_inside).is_some() {}
+        }
+        rest.extend([&head, "\n"]);
+    }
+    rest
+}
+
 /// Gives `service` the secrets that `code` needs, and reports the variables that remain unset.
-pub fn complete(draft: &mut Draft, service: &mut Service, code: &str) {
-    let required = captures(REQUIRES, code);
+/// Those that are `given` have a value from elsewhere.
+pub fn complete(draft: &mut Draft, service: &mut Service, code: &str, given: &BTreeSet<String>) {
+    let required = captures(REQUIRES, &without_optional_blocks(code));
     for name in read_by(code) {
         let is_guarded =
             code.contains(&format!("{name}\" in ")) || code.contains(&format!("{name}' in "));
         let is_required = required.contains(&name) && !is_guarded;
-        if service.has_variable(&name) {
+        if service.has_variable(&name) || given.contains(&name) {
             continue;
         } else if is_own_key(&name) || is_required && is_secret_name(&name) {
             service.set_secret(&name, draft.secrets.add_variable(&name, ""));
-        } else if is_required {
+        } else if is_required && address::stand_in(&name, "").is_none() {
             draft.check(format!("the code reads {name} without a default: add env.{name}"));
-        } else {
+        } else if !is_required && matches("^(BASE|PUBLIC)_URL$", &name) {
+            // Bundlers mean a path by these.
             draft.unset.insert(name);
+        } else {
+            leave_unset(draft, service, &name);
         }
-    }
-}
-
-/// Asks the user to check the variables that still name the developer's machine.
-pub fn check_local_addresses(draft: &mut Draft) {
-    let variables = draft.services.iter().flat_map(|service| &service.env);
-    let local = variables.filter(|(_, value)| {
-        !value.contains(OWN_HOSTS[0]) && matches(r"\blocalhost\b|127\.0\.0\.1", value)
-    });
-    let names: BTreeSet<&str> = local.map(|(name, _)| name.as_str()).collect();
-    if !names.is_empty() {
-        let names = Vec::from_iter(names).join(", ");
-        draft.check(format!(
-            "these variables name localhost, which is the instance itself: {names}"
-        ));
     }
 }

@@ -160,6 +160,16 @@ impl Addresses {
         })
     }
 
+    fn participant(&self, id: &DeploymentId) -> Option<&Participant> {
+        self.environments.get(&id.environment)?.participants.get(&id.pipeline)
+    }
+
+    /// The applications whose services are reached without a gateway.
+    fn dialed_directly(&self) -> impl Iterator<Item = DeploymentId> {
+        let is_dialed = |it: &Participant| !it.direct.destinations.is_empty();
+        self.deployments().filter(move |id| self.participant(id).is_some_and(is_dialed))
+    }
+
     fn detached_accessories(&self) -> Vec<DeploymentId> {
         let mut all = Vec::new();
         for (name, environment) in &self.environments {
@@ -180,13 +190,18 @@ impl Addresses {
             Change::Removed(Table::Deployments, key) => {
                 stale.deployments.extend(deployment_in(key))
             }
-            Change::Observation(seen) if seen.report.pipeline.is_accessory() => {
-                stale.deployments.insert(seen.report.deployment_id());
+            Change::Observation(seen) => {
+                let id = seen.report.deployment_id();
+                let is_dialed = |it: &Participant| it.direct.depends_on(seen.target);
+                if id.pipeline.is_accessory() || self.participant(&id).is_some_and(is_dialed) {
+                    stale.deployments.insert(id);
+                }
             }
+            Change::LostTargets(_) => stale.deployments.extend(self.dialed_directly()),
             Change::Target(target) if !self.targets.has_moved(target) => {}
             Change::Target(_) | Change::Removed(Table::Targets, _) => {
                 let accessories = self.deployments().filter(|id| id.pipeline.is_accessory());
-                stale.deployments.extend(accessories);
+                stale.deployments.extend(accessories.chain(self.dialed_directly()));
             }
             // Whether a target is believed depends on who has spoken, and on who is a member.
             Change::Restore(_) | Change::EnvironmentMembers(_) => {

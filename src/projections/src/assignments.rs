@@ -426,7 +426,13 @@ impl Assignments {
     fn put_deployment(&mut self, record: Arc<Deployment>) {
         let environment = self.environments.entry(record.environment.clone()).or_default();
         match environment.deployments.entry(record.pipeline.clone()) {
-            Entry::Occupied(mut kept) => kept.get_mut().record = record,
+            Entry::Occupied(kept) => {
+                let kept = kept.into_mut();
+                if kept.record.addresses != record.addresses {
+                    kept.releases.clear();
+                }
+                kept.record = record;
+            }
             Entry::Vacant(new) => {
                 new.insert(AssignedDeployment {
                     id: record.id(),
@@ -511,7 +517,6 @@ fn describe<T: ReadTables>(
     let Some(artifact) = tables.get::<Artifact>(&key(release.artifact.hex().as_str()))? else {
         return Ok(None);
     };
-    let release =
-        DesiredRelease::new(&deployment.environment, &release, &artifact).as_in(deployment);
+    let release = DesiredRelease::new(deployment, &release, &artifact).as_in(deployment);
     Ok(Some(Arc::new(SharedRelease::new(release))))
 }

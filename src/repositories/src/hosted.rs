@@ -20,6 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use http_body_util::BodyExt as _;
 use hyper::{Method, Request, Response, StatusCode, body::Body, header::CONTENT_LENGTH};
 use parking_lot::Mutex;
 
@@ -30,6 +31,8 @@ use crate::{
     housekeeping::{RemoveFile, tidy},
     places::Places,
     pre_receive::{PRE_RECEIVE, PushSession},
+    preamble::Preamble,
+    side_band::Followed,
 };
 use swell_git::{
     CommitFiles, GitError, bundle,
@@ -246,27 +249,42 @@ impl HostedRepositories {
             // Set the hook path on every request, with the highest precedence. A push that bypassed
             // the hook would never reach the cluster.
             command
-                .envs([("GIT_CONFIG_COUNT", "2"), ("GIT_CONFIG_KEY_0", "core.hooksPath")])
+                .envs([("GIT_CONFIG_COUNT", "3"), ("GIT_CONFIG_KEY_0", "core.hooksPath")])
                 .env("GIT_CONFIG_VALUE_0", self.hooks())
                 .env("GIT_CONFIG_KEY_1", "receive.maxInputSize")
-                .env("GIT_CONFIG_VALUE_1", self.push_bytes_max()?.to_string());
+                .env("GIT_CONFIG_VALUE_1", self.push_bytes_max()?.to_string())
+                .env("GIT_CONFIG_KEY_2", "receive.advertisePushOptions")
+                .env("GIT_CONFIG_VALUE_2", "true");
         }
 
         // A probe pushes nothing, so it needs no session.
-        if sub_path == "git-receive-pack" && !is_probe(&request) {
-            let session = PushSession {
-                git: self.git.clone(),
-                git_dir,
-                incoming: self.incoming(),
-                repository: name.clone(),
-                pusher: client,
-                origin: cgi::origin_of(&request),
-                sink: Arc::clone(&self.sink),
-                cache: self.cache(name),
-            };
-            session.attach(&mut git).await?;
+        let suspect = self.cache(name).suspect;
+        if sub_path != "git-receive-pack" || is_probe(&request) {
+            return cgi::call(git, request.into_body(), place, suspect, cgi::TIMEOUTS).await;
         }
-        cgi::call(git, request.into_body(), place, self.cache(name).suspect, cgi::TIMEOUTS).await
+
+        let preamble = Arc::new(Mutex::new(Preamble::default()));
+        let followed = Followed::default();
+        let session = PushSession {
+            git: self.git.clone(),
+            git_dir,
+            incoming: self.incoming(),
+            repository: name.clone(),
+            pusher: client,
+            origin: cgi::origin_of(&request),
+            sink: Arc::clone(&self.sink),
+            cache: self.cache(name),
+            preamble: Arc::clone(&preamble),
+            followed: followed.clone(),
+        };
+        session.attach(&mut git).await?;
+        let body = request.into_body().map_frame(move |frame| {
+            preamble.lock().read(frame.data_ref().map_or(&[], |data| &data[..]));
+            frame
+        });
+        let mut response = cgi::call(git, body, place, suspect, cgi::TIMEOUTS).await?;
+        response.extensions_mut().insert(followed);
+        Ok(response)
     }
 
     /// The maximum size of a push, given the free disk space. Fails if the disk is full, which git

@@ -9,6 +9,7 @@
 //! - `stale_caches`: removes the caches of repositories that no longer exist
 //! - `housekeeping`: compacts what pushes leave on the disk
 //! - `pre_receive`: the hook that asks whether a push is accepted
+//! - `preamble`, `side_band`: whether a pusher wants to follow the build, and the way to tell of it
 //! - `sink`: the [`PushSink`] trait, which accepts or refuses pushes and stores them
 //! - `raft_sink`: the [`PushSink`] of a server
 //! - `commits`: resolves refs to commits
@@ -22,7 +23,9 @@ mod least_rate;
 mod next_steps;
 mod places;
 mod pre_receive;
+mod preamble;
 mod raft_sink;
+mod side_band;
 mod sink;
 mod stale_caches;
 
@@ -31,6 +34,7 @@ pub use commits::{Commits, FoundCommit, ResolveError};
 pub use hosted::{Access, HostedRepositories};
 pub use next_steps::Builders;
 pub use raft_sink::RaftPushSink;
+pub use side_band::{PushedRef, with_messages};
 pub use sink::{PushRequest, PushSink, RepositoryState, SinkError, UPDATES_MAX};
 pub use stale_caches::remove_stale_caches;
 pub use swell_git::{CommitFiles, CommitSummary};

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::side_band::PushedRef;
 use swell_records::{
     pipeline::{Pipeline, Source},
     repository::{CommitId, RefUpdate},
@@ -105,6 +106,30 @@ impl NextSteps<'_> {
             return format!("no pipeline builds this repository yet; create one with `{command}`");
         }
         [self.branch_lines(missing), self.tag_lines()].concat().join("\n")
+    }
+
+    /// The first of the branches and tags that may be built, given the `missing` files.
+    pub fn pushed_refs(&self, missing: &BTreeSet<String>) -> Vec<PushedRef> {
+        let branches = self.candidates().take(NAMED_MAX);
+        let branches = branches.filter(|it| !missing.contains(&it.object())).map(|it| PushedRef {
+            pipeline: it.pipeline.clone(),
+            git_ref: format!("refs/heads/{}", it.branch),
+            object: it.commit.clone(),
+        });
+
+        let tags = self.updates.iter().filter(|update| tag_name(&update.name).is_some());
+        let mut tags: Vec<_> = tags.filter_map(|it| Some((&it.name, it.new.as_ref()?))).collect();
+        if tags.len() > TAGS_READ_MAX {
+            tags.clear();
+        }
+        let tags = tags.into_iter().flat_map(|(name, object)| {
+            self.builders.visible.iter().map(move |(pipeline, _)| PushedRef {
+                pipeline: pipeline.clone(),
+                git_ref: name.clone(),
+                object: object.clone(),
+            })
+        });
+        branches.chain(tags).take(NAMED_MAX).collect()
     }
 
     fn candidates(&self) -> impl Iterator<Item = Candidate<'_>> {

@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{
@@ -30,6 +31,8 @@ use crate::{
     cache::Cache,
     housekeeping::{RemoveFile, tidy},
     next_steps::{NextSteps, UNREADABLE},
+    preamble::Preamble,
+    side_band::{Followed, PushedRef},
 };
 use swell_git::{
     GitError,
@@ -88,6 +91,17 @@ pub(super) struct PushSession {
     pub origin: Option<String>,
     pub sink: Arc<dyn PushSink>,
     pub cache: Cache,
+    /// Complete by the time the hook asks, because git has then read the request up to the pack.
+    pub preamble: Arc<Mutex<Preamble>>,
+    pub followed: Followed,
+}
+
+/// What a push leads to once it is accepted.
+#[derive(Default)]
+struct Prospect {
+    message: String,
+    /// What the pusher follows.
+    followed: Vec<PushedRef>,
 }
 
 /// A request of the `pre-receive` hook: the refs to be moved.
@@ -160,14 +174,14 @@ impl PushSession {
 
         let updates = request.updates.len();
         let mut permit = None;
-        let mut words = String::new();
+        let mut prospect = Prospect::default();
         let mut bundled = None;
 
         // Do the slow work before taking the lock, so that others can fetch and push meanwhile.
         let agreed = match self.prepare(request).await {
             Ok((push, next_steps)) => {
                 permit = Arc::clone(&self.cache.changing).acquire_owned().await.ok();
-                words = next_steps;
+                prospect = next_steps;
                 let with_bundle = push.bundle.is_some().then(|| push.updates.clone());
                 self.agree(push).await.map(|()| bundled = with_bundle)
             }
@@ -175,7 +189,10 @@ impl PushSession {
         };
 
         let (verdict, words) = match agreed {
-            Ok(()) => ("accepted", words),
+            Ok(()) => {
+                self.followed.0.get_or_init(|| prospect.followed);
+                ("accepted", prospect.message)
+            }
             Err(why) => ("refused", why),
         };
         tracing::info!(repository = %self.repository, pusher = %self.pusher, updates, verdict, "push answered");
@@ -211,11 +228,12 @@ impl PushSession {
     }
 
     /// Runs the checks that the state machine cannot, then creates and stores the bundle. Returns
-    /// the push, and a message for the pusher.
+    /// the push, and what it leads to.
     ///
     /// Refs may move meanwhile without harm. The bundle omits only objects that accepted pushes
     /// have brought, and the state machine compares the refs.
-    async fn prepare(&self, mut request: HookRequest) -> Result<(PushRequest, String), String> {
+    async fn prepare(&self, mut request: HookRequest) -> Result<(PushRequest, Prospect), String> {
+        let is_followed = self.preamble.lock().is_followed()?;
         let refs =
             local_refs(&self.git, &self.git_dir).await.map_err(|error| self.broken(error))?;
         check_names(&request.updates, refs.iter().map(|(name, _)| name.as_str()))?;
@@ -250,20 +268,23 @@ impl PushSession {
         } else {
             None
         };
-        let next_steps = self.next_steps(&request.updates, &quarantine).await;
+        let mut next_steps = self.next_steps(&request.updates, &quarantine).await;
+        if !is_followed {
+            next_steps.followed.clear();
+        }
         let repository = self.repository.clone();
         let pusher = self.pusher.clone();
         Ok((PushRequest { repository, updates: request.updates, bundle, pusher }, next_steps))
     }
 
-    /// The message that says what `updates` lead to. No failure here refuses the push.
-    async fn next_steps(&self, updates: &[RefUpdate], quarantine: &Quarantine) -> String {
+    /// Finds out what `updates` lead to. No failure here refuses the push.
+    async fn next_steps(&self, updates: &[RefUpdate], quarantine: &Quarantine) -> Prospect {
         let repository = &self.repository;
         let builders = match self.sink.builders(repository, &self.pusher).await {
             Ok(builders) => builders,
             Err(error) => {
                 tracing::warn!(%error, %repository, "failed to read which pipelines build a push");
-                return UNREADABLE.to_owned();
+                return Prospect { message: UNREADABLE.to_owned(), followed: Vec::new() };
             }
         };
         let origin = self.origin.as_deref();
@@ -272,7 +293,8 @@ impl PushSession {
         // For an object that does not exist, git prints its name and `missing`.
         let types = self.object_types(&steps.files(), quarantine).await.unwrap_or_default();
         let missing = types.lines().filter_map(|line| line.strip_suffix(" missing"));
-        steps.message(&missing.map(str::to_owned).collect())
+        let missing = missing.map(str::to_owned).collect();
+        Prospect { message: steps.message(&missing), followed: steps.pushed_refs(&missing) }
     }
 
     /// One line for each of `objects`, with its type.

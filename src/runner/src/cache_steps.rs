@@ -80,7 +80,7 @@ impl Run {
             return Err(Stop::End(AttemptEnd::Succeeded));
         }
 
-        if file.build.dockerfile.is_some() {
+        if file.builds_images() {
             return self.open_step_cache(offer, lookup.caches[0]).await;
         }
 
@@ -115,7 +115,7 @@ impl Run {
         let image = match self.record.facts.image {
             Some(digest) => digest.to_string(),
             // The servers compare the base images of a Dockerfile themselves.
-            None if file.build.dockerfile.is_some() => std::env::consts::ARCH.to_owned(),
+            None if file.builds_images() => std::env::consts::ARCH.to_owned(),
             None => self.run_blocking(host::fingerprint).await?,
         };
 
@@ -129,10 +129,12 @@ impl Run {
         } else {
             files.tree_id(&commit).await.map_err(stop_for)?
         };
-        let inputs = keys::inputs(&self.job.build, &sources, &system, text);
+        let sources = sources + &self.accessory_digests();
+        let naming = text.to_owned() + &self.variables_in_images(mirror, file).await?;
+        let inputs = keys::inputs(&self.job.build, &sources, &system, &naming);
         let environments = file.deploy.keys().cloned().collect();
         let mut lookup = Lookup { inputs, caches: Vec::new(), environments };
-        if file.build.dockerfile.is_some() {
+        if file.builds_images() {
             lookup.caches.push(keys::layers_key(file, &system));
         }
         if file.cache.is_empty() {

@@ -65,6 +65,7 @@ impl Run {
         );
         let (root, file, text) = fetched??;
         self.prepare_image(&file).await?;
+        Box::pin(self.resolve_accessories(&file)).await?;
         Box::pin(self.find_earlier_work(&root.mirror, &file, &text)).await?;
 
         let granted = self.context.options.caps.grant(&file);

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::{sync::OwnedMutexGuard, task::spawn_blocking};
 
 use super::{
+    accessory_shims::clear_accessories,
     cache::layers::CacheLayers,
     cluster::Cluster,
     folder::{AttemptKey, Folder},
@@ -73,6 +74,7 @@ async fn discard_once(folder: &Folder, hold: Hold) -> Result<(), String> {
     for (_, _, dir) in segments {
         runtime::clear(&dir).await.map_err(|error| chain(&error))?;
     }
+    clear_accessories(folder).await?;
     let folder = folder.clone();
     let removed = spawn_blocking(move || {
         let _held = hold;

@@ -10,12 +10,15 @@
 //! | `disk/image/` | the changes of the last phase to its image |
 //! | `disk/layers/`, `disk/mounts/` | the compressed layers and the cache mounts of a Dockerfile |
 //! | `disk/step/`, `disk/empty/` | what the current step of a Dockerfile needs, and a directory that stays empty |
+//! | `disk/accessories/` | all that the accessories of the tests write |
+//! | `accessories/NAME/` | the shim of each of those accessories |
 //! | `site-*` | the files by which a container with network access trusts the site's CA |
 //! | `cache-*` | hard links that pin the attempt's cache layers: see `cache::layers` |
 //! | `log/` | see `log` |
 //! | `*.part` | the archive and the log that are being uploaded to the content store |
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
@@ -37,7 +40,7 @@ use swell_system::{
 };
 use swell_values::{
     digest::Digest,
-    ids::{BuildId, PipelineName},
+    ids::{BuildId, PipelineName, ServiceName},
     image::Image,
     units::{Millis, Timestamp},
 };
@@ -105,6 +108,9 @@ pub(super) struct Record {
     pub checkout: Option<CheckedOut>,
     /// The image that the name in the pipeline file resolved to when the attempt asked.
     pub image: Option<Image>,
+    /// The same for each accessory of the tests that names an image.
+    #[serde(default)]
+    pub accessory_images: BTreeMap<ServiceName, Image>,
     pub running: Option<Running>,
     pub caches: CacheProgress,
     #[serde(default)]
@@ -127,6 +133,7 @@ impl Record {
             spent: Millis(0),
             checkout: None,
             image: None,
+            accessory_images: BTreeMap::new(),
             running: None,
             caches: CacheProgress::default(),
             built: BuiltProgress::default(),
@@ -245,6 +252,14 @@ impl Folder {
 
     pub fn home(&self) -> PathBuf {
         self.disk().join("home")
+    }
+
+    pub fn accessory_scratch(&self) -> PathBuf {
+        self.disk().join("accessories")
+    }
+
+    pub fn accessory_shims(&self) -> PathBuf {
+        self.path.join("accessories")
     }
 
     pub fn log(&self) -> PathBuf {
@@ -441,6 +456,7 @@ mod tests {
                 text: String::new(),
             }),
             image: None,
+            accessory_images: BTreeMap::new(),
             running: Some(Running { phase: Phase::Build, segment: "002-build".into() }),
             artifact: Some(artifact.clone()),
         };

@@ -39,7 +39,7 @@ impl Run {
     /// therefore run in the same image.
     pub(super) async fn prepare_image(&mut self, file: &PipelineFile) -> Result<(), Stop> {
         // A Dockerfile's images are resolved together with those of the services.
-        if file.build.dockerfile.is_some() {
+        if file.builds_images() {
             return Ok(());
         }
         let swell_pipeline_file::Image::Oci(name) = &file.build.image else {
@@ -66,9 +66,17 @@ impl Run {
         self.keep_record().await
     }
 
-    /// Fetches and unpacks the image's missing layers, and pins all its layers for the attempt.
+    /// Gets the images of the phases and of the tests' accessories to this runner.
     pub(super) async fn unpack_image(&mut self) -> Result<(), Stop> {
-        let Some(image) = self.record.image.clone() else { return Ok(()) };
+        let images = self.record.image.iter().chain(self.record.accessory_images.values());
+        for image in Vec::from_iter(images.cloned()) {
+            self.unpack(image).await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches and unpacks the image's missing layers, and pins all its layers for the attempt.
+    async fn unpack(&mut self, image: Image) -> Result<(), Stop> {
         let context = self.context.clone();
         let folder = self.folder.clone();
         let ids = image.chain_ids();

@@ -12,6 +12,8 @@
 //!   exit
 //! - `sources`: the commit with its submodules and LFS files
 //! - `secrets`: the secrets of the phases; `test_reports`, `junit`: the results of the tests
+//! - `accessories`: the databases that run beside the tests; `accessory_plan`: their commands,
+//!   variables and throwaway secrets; `accessory_shims`: their processes
 //! - `base_images`: resolves the names of images, and waits for their pulls
 //! - `image`: the image that the phases run in; `layers`: the unpacked layers of all images
 //! - `cache_steps`: reuses files of earlier builds, or their whole artifact; `cache`: stores them
@@ -40,8 +42,12 @@
 //! `attempt::manifest_stored`, `attempt::upload_done`, `attempt::log_stored`,
 //! `attempt::end_recorded`, `attempt::end_told`; and `attempt::discarding` (the directory has been
 //! renamed). A Dockerfile passes `attempt::phase_recorded` to `attempt::phase_ended` for each
-//! command, and `attempt::layer_written` (not yet recorded) for each step that runs.
+//! command, and `attempt::layer_written` (not yet recorded) for each step that runs. Each accessory
+//! of the tests passes `attempt::accessory_started`.
 
+mod accessories;
+mod accessory_plan;
+mod accessory_shims;
 mod attempts;
 mod base_images;
 mod built;

@@ -10,6 +10,7 @@ use std::{
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
+    accessory_shims::stop_script_at_an_exit,
     disk::reserve_reached,
     folder::Running,
     log::last_output,
@@ -70,6 +71,7 @@ impl Run {
             timeout: granted.timeout,
         };
 
+        let accessories = Box::pin(self.start_accessories(phase, file)).await?;
         let dir = match self.present_segment(phase) {
             Some(dir) => dir,
             None => self.new_segment(input).await?,
@@ -78,24 +80,32 @@ impl Run {
         swell_system::crash::point("attempt::phase_recorded");
         let variables = self.variables(env, file, committed_at_s);
         let id_base = self.open_disk().await?;
-        let spec = self.spec(phase, script, granted, id_base, variables);
-        let secrets = self.shim_secrets(secrets_of_phase(file, phase));
-        let spec = if file.build.dockerfile.is_some() {
+        let mut spec = self.spec(phase, script, granted, id_base, variables);
+        let mut secrets = self.shim_secrets(secrets_of_phase(file, phase));
+        if let Some(accessories) = &accessories {
+            accessories.admit(&mut spec, &mut secrets, file);
+        }
+        let spec = if file.builds_images() {
             Box::pin(self.in_built_image(spec, file, &secrets)).await?
         } else {
             self.with_network(spec, phase, file, String::new()).await?
         };
-        let (exit, ended_by) = self.run_shim(&dir, &spec, &secrets).await?;
+        let watch_accessories = stop_script_at_an_exit(self.folder.clone(), dir.clone());
+        let (exit, ended_by) = tokio::select! {
+            ended = self.run_shim(&dir, &spec, &secrets) => ended?,
+            never = watch_accessories => match never {},
+        };
         swell_system::crash::point("attempt::phase_ended");
         self.count_egress().await?;
 
-        let ended = PhaseRecord {
+        let mut ended = PhaseRecord {
             ended_at: Some(exit.ended_at),
             exit_code: exit_code(&exit.outcome),
             memory_peak: exit.memory_peak_bytes.map(ByteSize),
             cpu_time: exit.cpu_time,
             ..begun
         };
+        Box::pin(self.stop_accessories(file, &exit, &mut ended)).await?;
         let (shortage, output) = if ended_well(&exit, ended_by) {
             (None, String::new())
         } else {
@@ -163,7 +173,7 @@ impl Run {
     }
 
     /// The directory of the shim that was started for this phase before a crash, if there is one.
-    fn present_segment(&self, phase: Phase) -> Option<PathBuf> {
+    pub(super) fn present_segment(&self, phase: Phase) -> Option<PathBuf> {
         let running = self.record.running.as_ref().filter(|running| running.phase == phase)?;
         let dir = self.folder.log().join(&running.segment);
         dir.is_dir().then_some(dir)
@@ -242,7 +252,6 @@ impl Run {
         };
         let defaults = [
             ("CI", "true".to_owned()),
-            ("SOURCE_DATE_EPOCH", committed_at_s.to_string()),
             ("TZ", "UTC".to_owned()),
             ("LC_ALL", "C.UTF-8".to_owned()),
             // As root, GNU tar restores owners, and fails because a build cannot change them.
@@ -251,24 +260,18 @@ impl Run {
             ("HOME", home),
         ];
 
-        let build = &self.job.build;
-        let fixed = [
-            ("OUT", out),
-            ("SWELL_SECRETS", SECRETS_FOLDER.to_owned()),
-            ("SWELL_PIPELINE", build.pipeline.to_string()),
-            ("SWELL_COMMIT", build.commit.to_string()),
-            ("SWELL_REF", build.git_ref.clone()),
-            ("SWELL_BRANCH", build.branch().unwrap_or_default().to_owned()),
-            ("SWELL_BUILD", build.id.to_string()),
-        ];
+        let mut fixed = self.build_variables(committed_at_s);
+        let time = fixed.remove_entry("SOURCE_DATE_EPOCH");
+        fixed.insert("OUT".to_owned(), out);
+        fixed.insert("SWELL_SECRETS".to_owned(), SECRETS_FOLDER.to_owned());
 
         let named = |(name, value): (&str, String)| (name.to_owned(), value);
-        let mut variables: BTreeMap<_, _> = defaults.into_iter().map(named).collect();
+        let mut variables: BTreeMap<_, _> = defaults.into_iter().map(named).chain(time).collect();
         variables.extend(self.record.image.iter().flat_map(|image| image.env.clone()));
-        variables.extend(self.built_image().into_iter().flat_map(|image| image.env));
+        variables.extend(self.image_of_tests(file).into_iter().flat_map(|image| image.env));
         variables.extend(file.build.env.clone());
         variables.extend(env.cloned().unwrap_or_default());
-        variables.extend(fixed.into_iter().map(named));
+        variables.extend(fixed);
         variables
     }
 

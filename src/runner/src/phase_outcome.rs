@@ -248,7 +248,7 @@ fn timed_out(input: PhaseInput<'_>) -> String {
     )
 }
 
-fn how_it_ended(outcome: &Outcome) -> String {
+pub(super) fn how_it_ended(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Exited(code) => format!("ended with exit code {code}"),
         Outcome::Signaled(number) => match nix::sys::signal::Signal::try_from(*number) {

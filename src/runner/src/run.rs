@@ -11,6 +11,7 @@ use std::{
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
 use super::{
+    accessory_shims::clear_accessories,
     cluster::ClusterError,
     context::{Context, Hold},
     folder::{AttemptKey, Ending, Folder, FolderError, Record, now},
@@ -215,6 +216,7 @@ impl Run {
     async fn work(&mut self) -> Result<(StoredArtifact, String), Stop> {
         let checkout = self.check_out().await?;
         let file = checkout.file.clone();
+        Box::pin(self.take_mounted_files(&file)).await?;
         self.fetch_secrets(&file).await?;
         self.unpack_image().await?;
 
@@ -234,7 +236,7 @@ impl Run {
 
         for (phase, script, env) in scripts {
             match script {
-                None if phase == Phase::Build && file.build.dockerfile.is_some() => {
+                None if phase == Phase::Build && file.builds_images() => {
                     Box::pin(self.build_image(&checkout)).await?
                 }
                 Some(script) => {
@@ -256,6 +258,9 @@ impl Run {
             other => other,
         };
         let Stop::End(mut end) = stop else { return Err(stop) };
+        if let Err(error) = clear_accessories(&self.folder).await {
+            tracing::warn!(error, "failed to stop an accessory, removing its attempt tries again");
+        }
         self.mask(&mut end);
         let open = self
             .record

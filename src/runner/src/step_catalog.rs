@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use swell_pipeline_file::MAIN_IMAGE;
 use swell_records::build::cache::CacheKey;
 use swell_values::{
     digest::Digest,
@@ -32,7 +33,12 @@ pub(crate) struct BuiltProgress {
     pub save_as: Option<CacheKey>,
     /// Whether the catalog differs from the offered one.
     pub is_changed: bool,
-    pub image: Option<FinishedImage>,
+    /// The finished products, by name.
+    #[serde(default)]
+    pub images: BTreeMap<String, FinishedImage>,
+    /// Where version 0.2.0 recorded its only image. Only [`Self::finished`] reads it.
+    #[serde(default)]
+    image: Option<FinishedImage>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -40,6 +46,17 @@ pub(crate) struct FinishedImage {
     /// The OCI configuration, as JSON.
     pub configuration: String,
     pub layers: Vec<Layer>,
+    /// The images that its Dockerfile names. None if those are all of the attempt's.
+    #[serde(default)]
+    pub bases: Option<BTreeSet<ImageName>>,
+}
+
+impl BuiltProgress {
+    /// The finished products, by name.
+    pub fn finished(&self) -> BTreeMap<&str, &FinishedImage> {
+        let former = self.image.iter().map(|image| (MAIN_IMAGE, image));
+        former.chain(self.images.iter().map(|(name, image)| (name.as_str(), image))).collect()
+    }
 }
 
 /// The result of one step.

@@ -96,7 +96,7 @@ impl Run {
     ) -> Result<StoredArtifact, Stop> {
         let mut out = self.folder.out();
         let mut mtime_s = committed_at_s;
-        if file.build.dockerfile.is_some() {
+        if file.builds_images() {
             out = self.write_image_artifact().await?;
             mtime_s = 0;
         } else if file.package.is_none() {
@@ -127,14 +127,12 @@ impl Run {
             } else {
                 format!("{} files", packed.files)
             };
-            if file.build.dockerfile.is_none() {
+            if !file.builds_images() {
                 let line = format!("packed {files}, {}, {}", ByteSize(packed.size), packed.digest);
                 self.line(Phase::Upload, &line)?;
             }
         }
-        if file.build.dockerfile.is_some() {
-            Box::pin(self.upload_image()).await?;
-        }
+        Box::pin(self.upload_images()).await?;
 
         let archive = self.folder.part("artifact");
         self.store(UploadKind::Artifact, packed.digest, |offset| stream_of_file(&archive, offset))
@@ -188,7 +186,7 @@ impl Run {
         created_at: Timestamp,
     ) -> Result<Digest, Stop> {
         let host_fingerprint = match file.build.image {
-            Image::Host if file.build.dockerfile.is_none() => {
+            Image::Host if !file.builds_images() => {
                 Some(self.run_blocking(host::fingerprint).await?)
             }
             _ => None,

@@ -68,6 +68,7 @@ pub fn probe() -> IsolationReport {
         volumes(),
         overlay(),
         process_namespaces(),
+        host_names(),
         writable_layers(),
     ];
 
@@ -128,6 +129,19 @@ pub fn process_namespaces() -> Check {
     let tried = try_in_child(|| Ok(unshare(CloneFlags::CLONE_NEWPID)?));
     let fix = "run as root; under systemd, install this version's unit, whose `RestrictNamespaces` allows `pid`";
     check("process namespaces", false, tried, "instances cannot see each other's processes", fix)
+}
+
+fn host_names() -> Check {
+    let tried =
+        try_in_child(|| Ok(unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWCGROUP)?));
+    let fix = "run as root; under systemd, install this version's unit, whose `RestrictNamespaces` allows `uts` and `cgroup`";
+    check(
+        "host names",
+        false,
+        tried,
+        "instances get their own host names and see their limits",
+        fix,
+    )
 }
 
 fn writable_layers() -> Check {

@@ -8,6 +8,7 @@
 //! - `freeze`: freezes control groups, with a process that enforces the thaw
 //! - `live_file`: reflinks, and whether a file has writers
 //! - `egress`: the hosts that a container may reach, and the relay to them
+//! - `hub`: a private network between a few containers
 //! - `volume`: a file system with limits on bytes and inodes
 //! - `scratch_disk`: such a file system without a name, which vanishes with its last user
 //! - `user_namespace`: maps of user and group ids
@@ -20,6 +21,7 @@
 pub mod cgroup;
 pub mod egress;
 pub mod freeze;
+pub mod hub;
 pub mod isolation;
 pub mod layer_root;
 pub mod live_file;

@@ -43,7 +43,9 @@ fn summary(cause: &Cause) -> String {
         Cause::Transfer => "its data is being restored or moved".to_owned(),
         Cause::OutageEnded => format!("an outage has just ended; {ENDS_SOON}"),
         Cause::NoInstance => "the gateways had no instance to ask".to_owned(),
-        Cause::OldPassword => "some instances have an old password until they restart".to_owned(),
+        Cause::Outdated(setting) => {
+            format!("some instances have an old {} until they restart", setting.name())
+        }
         Cause::MemoryKill(kill) => {
             memory_kill(kill.service.as_str(), &kill.release.to_string(), kill.limit)
         }

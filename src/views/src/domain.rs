@@ -10,7 +10,7 @@ use swell_records::{
     domain::{Domain, DomainTarget, GatewayFrontend, Maintenance, Site},
     tables::{ReadTables, TablesError, key},
 };
-use swell_rules::network::domain::addresses::{Frontends, preferred, routed_services, url};
+use swell_rules::network::addresses::{Frontends, preferred, routed_services, url};
 use swell_values::{ids::DeploymentId, service::ServiceKey, units::Timestamp};
 
 /// The view of `domain` at `now`.

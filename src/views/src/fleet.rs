@@ -15,7 +15,7 @@ use swell_records::{
     rollout::{Deployment, PastRollout, Quarantined, default_goal},
     tables::{ReadTables, TablesError},
 };
-use swell_rules::{control_plane::detachment::Comparison, rollout::old_password_targets};
+use swell_rules::{control_plane::detachment::Comparison, rollout::outdated_targets};
 use swell_wire::routing::traffic::RecentTotals;
 
 use crate::{
@@ -116,7 +116,9 @@ pub fn deployment_view<T: ReadTables>(
         maintenance: Maintenance::of(tables, &deployment.id())?.map(Into::into),
         kept_domains: domains.iter().filter(|domain| domain.is_kept()).count(),
         hold: deployment.hold.as_ref().map(Into::into),
-        old_password_targets: old_password_targets(tables, &deployment)?.len(),
+        outdated_targets: outdated_targets(tables, &deployment)?.len(),
+        outdated_setting: (!deployment.outdated.is_empty())
+            .then(|| deployment.outdated.setting.name().to_owned()),
         queued_secrets: deployment
             .rotation
             .iter()

@@ -103,6 +103,9 @@ impl Parts {
             images["built"] = json!(built.image.digest);
             images["base"] = json!(built.bases);
         }
+        for (name, built) in std::mem::take(&mut file.build.pinned_others) {
+            images["built for"][name] = json!({ "image": built.image.digest, "base": built.bases });
+        }
         file.environment.retain(|name, _| name == environment);
         file.deploy.retain(|name, _| name == environment);
         for (name, service) in &mut file.service {

@@ -3,7 +3,8 @@
 set -e
 
 if [ "$1" = nginx ]; then
-    if [ -e /proc/net/if_inet6 ]; then
+    # A configuration that is mounted read-only is left alone.
+    if [ -e /proc/net/if_inet6 ] && touch /etc/nginx/conf.d/default.conf 2> /dev/null; then
         sed -i 's/listen 80; root/listen 80; listen [::]:80; root/' /etc/nginx/conf.d/default.conf
     fi
     for script in $(find /docker-entrypoint.d -name '*.sh' | sort); do

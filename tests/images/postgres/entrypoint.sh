@@ -20,6 +20,9 @@ create_database() {
     # This first server answers only on its Unix socket.
     pg_ctl start --options "-c listen_addresses=''"
     [ "$database" = postgres ] || createdb --username "$user" "$database"
+    for script in /docker-entrypoint-initdb.d/*.sql; do
+        [ ! -e "$script" ] || psql -v ON_ERROR_STOP=1 -U "$user" -d "$database" -f "$script"
+    done
     pg_ctl stop
 }
 

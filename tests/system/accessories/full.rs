@@ -33,7 +33,7 @@ fn guide() -> String {
 }
 
 /// The guide's file, without bakes.
-fn pipeline_file() -> String {
+pub fn pipeline_file() -> String {
     let guide = guide();
     let (file, _) = guide[guide.find("[package]").unwrap()..].split_once("```").unwrap();
     format!("{BUILD}{file}bake = '0s'\nwaves = [1, '100%']\n")
@@ -46,7 +46,7 @@ fn command_with(word: &str) -> String {
     commands.find(|line| line.contains(word)).unwrap().to_owned()
 }
 
-fn source() -> tempfile::TempDir {
+pub fn source() -> tempfile::TempDir {
     let source = tempfile::tempdir().unwrap();
     copy(&example("django"), source.path());
     copy(&root().join("tests/system/accessories/app"), source.path());

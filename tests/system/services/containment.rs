@@ -214,7 +214,10 @@ mod full {
             "mount -t tmpfs none /tmp",
             "ip link set lo down",
             "echo 1 > /proc/sys/vm/stat_interval",
-            "cat /proc/1/environ",
+            // The first process has the host's mounts, and the shim's variables.
+            "cat /proc/1/mountinfo",
+            "ls /proc/1/root",
+            "! grep -q SWELL_TASK /proc/1/environ",
             "kill -0 1",
         ] {
             let said = run(&format!("({attack}) || echo refused"));

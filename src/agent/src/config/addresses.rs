@@ -20,6 +20,8 @@ impl AddressRange {
     /// The C library uses at most three resolvers.
     pub const RESOLVERS: Range<u32> = 2049..2052;
     pub const FLAGS: u32 = 2052;
+    /// Leads a rollout's task to the instance that it checks.
+    pub const CHECKED: u32 = 2053;
     pub const NAMES: Range<u32> = 2056..4096;
 
     /// The address at `offset` from the beginning.

@@ -2,7 +2,7 @@
 //! what services may do. Servers cannot change it. Pure.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Component, Path, PathBuf},
 };
 
@@ -235,6 +235,15 @@ impl Policy {
                     granted(format!("ports = [{port}]")),
                 );
             }
+        }
+
+        let published = BTreeSet::from_iter(service.publish.iter().map(|port| port.outer));
+        if let Some(port) = published.iter().find(|port| !grant.ports.contains(port)) {
+            return refuse(
+                format!("the published port {port}"),
+                "remove it from `publish`",
+                granted(format!("ports = {:?}", Vec::from_iter(&published))),
+            );
         }
 
         for folder in &service.data {

@@ -17,6 +17,7 @@ pub(crate) mod failing_probes;
 pub(crate) mod output;
 pub(crate) mod parking;
 pub(crate) mod pipeline;
+mod probe_hosts;
 pub(crate) mod recover;
 pub(crate) mod running;
 mod start;

@@ -14,6 +14,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::probe_hosts::ProbeHosts;
 use crate::{
     config::{options::backoff_ms, refusal::Refusal},
     context::Context,
@@ -101,6 +102,7 @@ pub(crate) struct Pipeline {
     pub(super) desired: Desired,
     pub(super) assigned_by: Option<AssignedBy>,
     healing: Option<Timestamp>,
+    pub(super) probe_hosts: ProbeHosts,
     pub(super) secrets: Secrets,
     /// The release from before a restore, whose secrets no server could send again.
     pub(super) kept: Option<DesiredRelease>,
@@ -160,6 +162,7 @@ pub(crate) async fn run(
         desired,
         assigned_by,
         healing,
+        probe_hosts: ProbeHosts::default(),
         secrets: Secrets::default(),
         kept,
         journal: Journal::default(),
@@ -361,6 +364,7 @@ impl Pipeline {
         // This reaches the disk with the next commit. If the agent restarts before that, `recover`
         // makes the same change.
         self.journal.follow(desired.release(), by);
+        self.probe_hosts.follow(desired.release());
         if self.desired.is_same_release(&desired) && !is_new_attempt {
             self.desired = desired;
             return;

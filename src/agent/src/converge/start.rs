@@ -98,7 +98,7 @@ impl Pipeline {
         )?;
 
         let mut spec = launch.spec(isolation);
-        let _network = self.context.networks.attach(instance, &dir, &mut spec).await?;
+        let _network = self.context.networks.attach(instance, &dir, &mut spec, None).await?;
         self.context.forwarding.follow(&dir, instance).await;
         let started = self.context.runtime.start_with_secrets(&dir, &spec, &secrets).await;
         let handle = match started {
@@ -239,6 +239,7 @@ impl Pipeline {
             key: RunKey { id: instance.id, run: instance.run },
             handle,
             question,
+            current_host: self.probe_hosts.subscribe(instance, self.desired.release()),
             private_port,
             service: service.clone().into(),
 

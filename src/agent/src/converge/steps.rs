@@ -205,17 +205,8 @@ impl Pipeline {
             return self.upload_output(instance.release, last.output);
         }
 
-        let release = instance.release.clone();
-        let desired = self.desired.clone();
-        let departure_of = move |other: &Instance| decide::departure_of(other, &desired);
+        let leaving = decide::leaving_with(&self.view(), &instance);
         self.failed(Some(instance.run), failure, move |journal| {
-            let beside = |other: &&Instance| other.release == release && other.leaves_on_failure();
-            let leaving: Vec<_> = journal
-                .instances
-                .iter()
-                .filter(beside)
-                .map(|other| (other.id, departure_of(other)))
-                .collect();
             for (id, departure) in leaving {
                 journal.leave(id, departure);
             }
@@ -336,10 +327,11 @@ impl Pipeline {
             // switch.
             instance.served |= answered && instance.settings.settings.start == Start::InPlace;
             if is_surplus {
-                let departure = decide::departure_of(instance, &decide::Desired::Nothing);
+                let departure =
+                    decide::departure_in(&self.view(), instance, &decide::Desired::Nothing);
                 journal.dismiss(id, departure);
             } else {
-                let departure = decide::departure_of(instance, &self.desired);
+                let departure = decide::departure_in(&self.view(), instance, &self.desired);
                 journal.leave(id, departure);
             }
         }

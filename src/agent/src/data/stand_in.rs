@@ -305,6 +305,7 @@ fn close_network(site: &Site, spec: &mut ShimSpec) -> Result<Option<ClosedNetwor
         .and_then(|()| fs::set_permissions(&hosts, fs::Permissions::from_mode(0o644)))
         .map_err(failed("write", &hosts))?;
     let files = BTreeMap::from([("/etc/hosts".into(), hosts)]);
-    process.network = Some(PrivateNetwork { namespace: network.path(), files });
+    let host_name = Some(machine.to_string_lossy().into_owned());
+    process.network = Some(PrivateNetwork { namespace: network.path(), files, host_name });
     Ok(Some(network))
 }

@@ -6,6 +6,7 @@
 //! their servers keep using their last routes.
 
 use super::{
+    status::may_serve_early,
     step::Step,
     view::{Alarm, Desired, Process, View, starts_beside},
 };
@@ -26,6 +27,19 @@ pub(crate) fn departure_of(instance: &Instance, desired: &Desired) -> Departure 
         (true, false) => Departure::Acknowledged,
         (true, true) => Departure::Routed,
     }
+}
+
+/// Like [`departure_of`], for an instance that may not have been switched to.
+pub(crate) fn departure_in(view: &View<'_>, instance: &Instance, desired: &Desired) -> Departure {
+    let served = instance.served || may_serve_early(view, instance);
+    departure_of(&Instance { served, ..instance.clone() }, desired)
+}
+
+/// The instances that leave because `failed` has failed before the switch, each with its departure.
+pub(crate) fn leaving_with(view: &View<'_>, failed: &Instance) -> Vec<(u64, Departure)> {
+    let leaves = |it: &&Instance| it.release == failed.release && it.leaves_on_failure();
+    let leaving = view.journal.instances.iter().filter(leaves);
+    leaving.map(|it| (it.id, departure_in(view, it, view.desired))).collect()
 }
 
 /// Whether a leaving instance may drain. `version` is the first version of the deployment's report

@@ -39,7 +39,7 @@ use std::collections::BTreeSet;
 pub use self::view::UNHEALTHY_AFTER_FAILURES;
 pub(crate) use self::{
     capacity::STUCK_AFTER_FAILED_STEPS,
-    departure::{departure_of, is_confirmed, unconfirmed},
+    departure::{departure_in, departure_of, is_confirmed, leaving_with, unconfirmed},
     stall::is_stalled,
     status::{fails_probe, hung_instances, instance_state, is_serving, progress, slow_starter},
     step::{Fault, Next, Step},

@@ -76,6 +76,19 @@ pub(super) fn is_ready(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) 
     }
 }
 
+/// Whether a new instance serves once it is healthy, without waiting for the switch to its release.
+///
+/// The switch waits for every service, and the probe of one may call another, as that of a proxy
+/// does. Usually the old instance answers such a call. If there is none, both would wait for ever.
+pub(super) fn may_serve_early(view: &View<'_>, instance: &Instance) -> bool {
+    let is_sibling =
+        |it: &Instance| it.release == instance.release && it.service != instance.service;
+    let active = view.journal.active.as_ref();
+    instance.leaves_on_failure()
+        && active.is_none_or(|active| !active.services.contains(&instance.service))
+        && view.journal.instances.iter().any(is_sibling)
+}
+
 /// The state to report for an instance. `None` for a leaving instance whose process is gone.
 pub(crate) fn instance_state(view: &View<'_>, instance: &Instance) -> Option<InstanceState> {
     let observed = view.observed(instance);
@@ -94,6 +107,12 @@ pub(crate) fn instance_state(view: &View<'_>, instance: &Instance) -> Option<Ins
     Some(match instance.role {
         Role::Leaving => InstanceState::Draining,
         _ if stopping => InstanceState::Unhealthy,
+        Role::New
+            if may_serve_early(view, instance)
+                && is_ready(view, instance, &mut Alarm::new(view)) =>
+        {
+            InstanceState::Serving
+        }
         // Traffic goes to the old instance until the switch. This does not apply to an in-place
         // instance, which has no old one, or to a kept instance, which may already have the
         // traffic.

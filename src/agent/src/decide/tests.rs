@@ -219,6 +219,12 @@ impl World {
             .any(|instance| instance_state(&view, instance) == Some(InstanceState::Serving))
     }
 
+    fn early_instances(&self) -> BTreeSet<u64> {
+        let early =
+            self.journal.instances.iter().filter(|it| status::may_serve_early(&self.view(), it));
+        early.map(|instance| instance.id).collect()
+    }
+
     /// Whether gateways may send requests to an instance.
     fn is_routable(&self, instance: &Instance) -> bool {
         matches!(
@@ -283,8 +289,11 @@ impl World {
             return self.steps.push(step);
         }
 
-        let was_serving = self.serving_api();
-        let needed = self.needed_apis();
+        // An instance that serves early leaves if its release fails, or is no longer desired.
+        let early = self.early_instances();
+        let is_early_api = |id: &u64| self.journal.instance(*id).unwrap().service.as_str() == "api";
+        let was_serving = self.serving_api() && !early.iter().any(is_early_api);
+        let needed = &self.needed_apis() - &early;
         // An instance that was taken back and is no longer desired yields to the current instance,
         // even if the current one does not answer.
         let yields = matches!(step, Step::Leave(id) | Step::KeepWarm(id) if self.journal.instance(id).unwrap().is_kept());
@@ -309,7 +318,8 @@ impl World {
                 self.observed.get_mut(&id).unwrap().take_back(self.now);
             }
             Step::Dismiss(id) => {
-                let departure = departure_of(self.journal.instance(id).unwrap(), &Desired::Nothing);
+                let instance = self.journal.instance(id).unwrap();
+                let departure = departure_in(&self.view(), instance, &Desired::Nothing);
                 self.journal.dismiss(id, departure);
             }
             Step::NoPort { .. } => unreachable!("every service has ports here"),
@@ -329,12 +339,8 @@ impl World {
                     true,
                     failure(),
                 );
-                let failed =
-                    self.journal.instances.clone().into_iter().filter(|other| {
-                        other.release == instance.release && other.leaves_on_failure()
-                    });
-                for other in failed {
-                    self.journal.leave(other.id, departure_of(&other, &self.desired));
+                for (id, departure) in leaving_with(&self.view(), &instance) {
+                    self.journal.leave(id, departure);
                 }
                 self.hold_until = self.now + 30_000;
             }
@@ -347,7 +353,8 @@ impl World {
                     matches!(self.observed[&id].process, Process::Up { passed: true, .. });
                 let instance = self.journal.instance_mut(id).unwrap();
                 instance.served |= answered && instance.settings.settings.start == Start::InPlace;
-                let departure = departure_of(instance, &self.desired);
+                let instance = instance.clone();
+                let departure = departure_in(&self.view(), &instance, &self.desired);
                 self.journal.leave(id, departure);
             }
             Step::Return(id) => {

@@ -56,6 +56,9 @@ impl Origin {
         add(&mut entry, "SWELL_INSTANCE", &instance);
         add(&mut entry, "SWELL_STREAM", stream);
         add(&mut entry, "SWELL_TIME_MS", &line.at.0.to_string());
+        if line.is_partial {
+            add(&mut entry, "SWELL_PARTIAL", "true");
+        }
         if self.is_task {
             add(&mut entry, "SWELL_TASK_RUN", &TaskId(self.run).to_string());
         }

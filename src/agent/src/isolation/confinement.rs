@@ -29,7 +29,7 @@ use crate::{
         layout::Layout,
     },
 };
-use swell_pipeline_file::{ImageSetting, Service};
+use swell_pipeline_file::{FILES_FOLDER, ImageSetting, Service};
 use swell_records::fleet::observation::InstanceWarning;
 use swell_sandbox::{
     isolation::process_namespaces,
@@ -281,6 +281,7 @@ impl Confinement {
                 user: image.user.clone(),
                 has_own_users: has_image_users,
                 volumes: image.volumes.iter().map(|path| Path::new("/").join(path)).collect(),
+                files: mounted_files(service),
             }),
             hidden: self.hidden.clone(),
             writable,
@@ -386,6 +387,12 @@ impl Confinement {
     pub fn release_id(&self, folder: &Path) -> io::Result<()> {
         self.ids.as_ref().map_or(Ok(()), |ids| ids.release(folder))
     }
+}
+
+/// For each path at which the instance gets a file of the commit, where its image holds that file.
+fn mounted_files(service: &Service) -> BTreeMap<PathBuf, PathBuf> {
+    let files = service.mounted_files.iter();
+    files.map(|(source, place)| (place.into(), Path::new(FILES_FOLDER).join(source))).collect()
 }
 
 /// Keeps the target's users out of a deployment's data, which images often leave open to all.

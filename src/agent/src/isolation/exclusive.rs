@@ -70,7 +70,8 @@ impl Exclusive {
 }
 
 fn resources(service: &Service) -> Vec<Resource> {
-    let ports = service.fixed_ports().map(|(_, number)| Resource::Port(number));
+    let fixed = service.fixed_ports().map(|(_, number)| number);
+    let ports = fixed.chain(service.publish.iter().map(|port| port.outer)).map(Resource::Port);
     ports.chain(service.user.clone().map(Resource::User)).collect()
 }
 

@@ -28,18 +28,30 @@ pub(super) fn of(network: &Network, book: &AddressBook, policy: &Policy) -> Depl
     names
 }
 
-/// The text of an instance's `/etc/hosts`. It includes the target's own entries, except those that
-/// would give one of `names` a second address.
-pub(super) fn hosts_file(of_target: &str, names: &DeploymentNames, record: &Record) -> String {
+/// The text of the `/etc/hosts` of the instance with this address and host name. It includes the
+/// target's own entries, except those that would give a name a second address.
+pub(super) fn hosts_file(
+    of_target: &str,
+    names: &DeploymentNames,
+    record: &Record,
+    (address, host_name): (Ipv4Addr, &str),
+) -> String {
+    // The host name may be the machine's, and so any word.
+    let is_free = !["", "localhost"].contains(&host_name) && !names.contains_key(host_name);
+    let is_taken = |word: &str| names.contains_key(word) || (is_free && word == host_name);
+
     let mut text = String::new();
     for line in of_target.lines() {
         let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
-        let words = Vec::from_iter(words.filter(|word| !names.contains_key(*word)));
+        let words = Vec::from_iter(words.filter(|word| !is_taken(word)));
         if words.len() > 1 {
             text += &format!("{}\n", words.join(" "));
         }
     }
 
+    if is_free {
+        text += &format!("{address} {host_name}\n");
+    }
     for name in names.keys() {
         if let Some(address) = record.names.get(name) {
             text += &format!("{address} {name}\n");
@@ -99,8 +111,17 @@ mod tests {
         let mut record = Record::default();
         record.assign_names(&names.keys().collect());
 
-        let file = hosts_file("127.0.1.1 db # us\n10.0.0.9\tdb.corp db\n", &names, &record);
+        let own = (Ipv4Addr::new(10, 213, 0, 2), "db");
+        let file = hosts_file("127.0.1.1 db # us\n10.0.0.9\tdb.corp db\n", &names, &record, own);
 
         assert_eq!(file, format!("10.0.0.9 db.corp\n{} db\n", record.names["db"]));
+    }
+
+    #[test]
+    fn host_name_leads_only_to_the_instance() {
+        let own = (Ipv4Addr::new(10, 213, 0, 2), "web-1");
+        let of_target = "127.0.0.1 localhost web-1\n";
+        let file = hosts_file(of_target, &DeploymentNames::new(), &Record::default(), own);
+        assert_eq!(file, "127.0.0.1 localhost\n10.213.0.2 web-1\n");
     }
 }

@@ -35,7 +35,10 @@ use crate::{
 use swell_sandbox::shim::{Isolation, ShimSpec};
 use swell_session::Servers;
 use swell_values::ids::DeploymentId;
-use swell_wire::names::{AddressBook, Names};
+use swell_wire::{
+    names::{AddressBook, Names},
+    task::messages::URL_VARIABLE,
+};
 
 /// Interval at which lost rules are restored, and ended networks removed.
 const RECONCILE_EVERY: Duration = Duration::from_secs(2);
@@ -75,14 +78,15 @@ impl Networks {
     }
 
     /// Prepares the network for `instance`, whose shim is about to start in `shim`, and adds it to
-    /// `spec`.
+    /// `spec`. A rollout's task may also reach the instance at `checked`.
     pub async fn attach(
         &self,
         instance: &Instance,
         shim: &Path,
         spec: &mut ShimSpec,
+        checked: Option<SocketAddr>,
     ) -> Result<Starting, Refusal> {
-        let network = network_of(instance, shim);
+        let network = Network { checked, ..network_of(instance, shim) };
         if !instance.settings.settings.is_private() {
             self.unmap(network.ports).await;
             return Ok(Starting::default());
@@ -97,9 +101,9 @@ impl Networks {
 
         let added = self.locked(move |reconciler, book| {
             let added = reconciler.add(network, book)?;
-            Ok((added, reconciler.record.range.at(AddressRange::FLAGS)))
+            Ok((added, reconciler.record.range))
         });
-        let (added, flags) = added
+        let (added, range) = added
             .await
             .map_err(|error| unavailable(instance, &error.to_string(), tools::REMEDY))?;
 
@@ -107,7 +111,11 @@ impl Networks {
         if let Some(url) = spec.env.get_mut(FLAGS_VARIABLE)
             && !instance.settings.settings.env.contains_key(FLAGS_VARIABLE)
         {
-            *url = url.replacen("127.0.0.1", &flags.to_string(), 1);
+            *url = url.replacen("127.0.0.1", &range.at(AddressRange::FLAGS).to_string(), 1);
+        }
+        if let Some(checked) = checked {
+            let url = format!("http://{}:{}", range.at(AddressRange::CHECKED), checked.port());
+            spec.env.insert(URL_VARIABLE.to_owned(), url);
         }
         Ok(Starting { _namespace: Some(added.namespace) })
     }
@@ -194,17 +202,32 @@ fn network_of(instance: &Instance, shim: &Path) -> Network {
     let hidden = if service.proxy.internal { service.traffic_port() } else { None };
     Network {
         internal_port: hidden.and_then(|name| instance.listening_port(name)),
+        hidden_ports: service.hidden_ports().filter_map(|it| instance.listening_port(it)).collect(),
+        published: service.publish.clone(),
         deployment: DeploymentId::new(&instance.release.pipeline, &instance.environment),
         team: instance.settings.settings.team.clone(),
         shim: shim.to_owned(),
         address: Ipv4Addr::UNSPECIFIED,
         ports,
+        host_name: host_name(instance),
+        checked: None,
     }
+}
+
+/// Workers register under their host name, so each instance has another one. But programs such as
+/// RabbitMQ find their data by that name. A service with data therefore keeps its machine's, which
+/// is unique as well, because a target runs only one instance of such a service.
+fn host_name(instance: &Instance) -> String {
+    if !instance.settings.settings.data.is_empty() && !instance.is_task() {
+        return nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    }
+    // A label of a host name has at most 63 bytes.
+    format!("{:.50}-{:012x}", instance.service.as_str(), fastrand::u64(..1 << 48))
 }
 
 /// An agent that may run without isolation uses the host's network, if no port must be mapped.
 fn without_isolation(instance: &Instance, network: &Network) -> Result<Starting, Refusal> {
-    if network.ports.iter().any(|(outer, inner)| outer != inner) {
+    if network.ports.iter().any(|(outer, inner)| outer != inner) || !network.published.is_empty() {
         let hint = "run the agent as root, or write \"auto\" in `ports` and listen on $PORT";
         return Err(unavailable(instance, "this target has no isolation", hint));
     }

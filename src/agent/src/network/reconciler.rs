@@ -100,6 +100,7 @@ impl Reconciler {
         let address = self.add_link(&namespace, &network)?;
         network.address = address;
         namespace.connect(&network, self.record.range.at(AddressRange::HOST))?;
+        let host_name = Some(network.host_name.clone());
         self.record.networks.push(network);
         self.namespaces.insert(address, Arc::clone(&namespace));
         self.apply(book, &links::list()?)?;
@@ -108,7 +109,7 @@ impl Reconciler {
             (PathBuf::from("/etc/hosts"), self.hosts_path(address)),
             (PathBuf::from("/etc/resolv.conf"), self.folder.join(RESOLVERS_FILE)),
         ]);
-        let for_shim = PrivateNetwork { namespace: namespace.path().into(), files };
+        let for_shim = PrivateNetwork { namespace: namespace.path().into(), files, host_name };
         Ok(Added { namespace, for_shim })
     }
 
@@ -277,7 +278,8 @@ impl Reconciler {
         let of_target = text_of("/etc/hosts");
         for network in &self.record.networks {
             let Some(names) = names.get(&network.deployment) else { continue };
-            let text = names::hosts_file(&of_target, names, &self.record);
+            let own = (network.address, network.host_name.as_str());
+            let text = names::hosts_file(&of_target, names, &self.record, own);
             overwrite(&self.hosts_path(network.address), &text)?;
         }
         Ok(())

@@ -2,13 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
 };
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::addresses::AddressRange;
+use swell_pipeline_file::Published;
 use swell_values::{
     digest::Digest,
     ids::{DeploymentId, TeamName},
@@ -42,6 +43,18 @@ pub(super) struct Network {
     /// The port on which the program listens for calls, if its service is hidden from the public.
     #[serde(default)]
     pub internal_port: Option<u16>,
+    /// Further ports of the program that are hidden from the public.
+    #[serde(default)]
+    pub hidden_ports: BTreeSet<u16>,
+    /// The target's ports that everybody may use to reach the program.
+    #[serde(default)]
+    pub published: BTreeSet<Published>,
+    /// The host name, which leads to `address`. Empty in a network that version 0.2.0 made.
+    #[serde(default)]
+    pub host_name: String,
+    /// The instance that a rollout's task checks.
+    #[serde(default)]
+    pub checked: Option<SocketAddr>,
 }
 
 impl Record {

@@ -11,10 +11,11 @@ use super::{
     connections::Limits,
     links::{self, Link},
     names::Resolvers,
-    record::{Network, Record},
+    record::{Network, Record, hash},
     transit,
 };
 use crate::config::{addresses::AddressRange, policy::Policy};
+use swell_pipeline_file::Published;
 use swell_values::ids::DeploymentId;
 use swell_wire::names::{AddressBook, DeploymentNames};
 
@@ -114,9 +115,12 @@ impl Rules<'_> {
             for (outer, inner) in &network.ports {
                 rules.push(format!("ports {PORT} {outer} {SET_MARK} dnat to {address}:{inner}"));
             }
+            rules.extend(network.published.iter().flat_map(|port| published(network, *port)));
             if network.deployment.pipeline.accessory().is_some() {
                 rules.push(format!("strangers ip daddr {address} goto refuse"));
-            } else if let Some(port) = network.internal_port {
+                continue;
+            }
+            for port in network.hidden_ports.iter().chain(&network.internal_port) {
                 let others = format!("ip saddr != {}", self.gateways_and_servers());
                 rules.push(format!(
                     "strangers ip daddr {address} {PORT} {port} {others} goto refuse"
@@ -186,6 +190,14 @@ impl Rules<'_> {
                 }
             }
         }
+
+        let dialed = self.record.range.at(AddressRange::CHECKED);
+        for Network { address, checked, .. } in &self.record.networks {
+            let Some(checked) = checked else { continue };
+            let port = checked.port();
+            let call = format!("names ip daddr {dialed} ip saddr {address} tcp dport {port}");
+            rules.extend(self.spread(&call, &[*checked]));
+        }
         rules
     }
 
@@ -240,6 +252,30 @@ impl Rules<'_> {
         let own = self.record.networks.iter().filter(|network| network.deployment == *deployment);
         format!("ip saddr {}", set_of(own.map(|network| network.address.into())))
     }
+}
+
+/// The rules that lead a published port to the instance in `network`, and let strangers use it.
+fn published(network: &Network, port: Published) -> Vec<String> {
+    let Published { outer, inner, .. } = port;
+    let protocol = port.protocol();
+    let address = network.address;
+    let mut rules = vec![
+        format!("ports {protocol} dport {outer} {SET_MARK} dnat to {address}:{inner}"),
+        format!(
+            "strangers ip daddr {address} {protocol} dport {inner} ct original proto-dst {outer} return"
+        ),
+    ];
+
+    // The kernel translates a flow once, and remembers that for as long as packets come. A sender
+    // that keeps its port, as syslog does, would never reach the next instance. In a zone of its
+    // own, each instance meets every flow as a new one.
+    if port.is_udp {
+        let zone = 1 + hash(&network.shim.to_string_lossy()) % u32::from(u16::MAX);
+        rules.push(format!(
+            "zones udp dport {outer} fib daddr type local ct original zone set {zone}"
+        ));
+    }
+    rules
 }
 
 /// The name of the table of the agent with `tag`.

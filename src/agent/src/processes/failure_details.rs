@@ -13,7 +13,7 @@ use crate::{
 };
 use swell_records::fleet::observation::{InstanceWarning, OUT_OF_MEMORY, TargetFailure};
 use swell_sandbox::{
-    shim::{ExitRecord, Outcome},
+    shim::{ExitRecord, NO_SUCH_PROGRAM, Outcome},
     spool::SpoolReader,
 };
 use swell_values::{digest::Digest, ids::ReleaseId, units::Millis};
@@ -112,6 +112,10 @@ pub(crate) fn is_long(output: &[u8]) -> bool {
 /// How a process ended, in words such as `exit 3` or `signal 9 (out of memory)`.
 pub(crate) fn exit_text(record: &ExitRecord) -> String {
     match &record.outcome {
+        // A shell passes on the kill of its child in this way.
+        Outcome::Exited(code @ 137) if record.oom_killed => {
+            format!("exit {code} ({OUT_OF_MEMORY})")
+        }
         Outcome::Exited(code) => format!("exit {code}"),
         Outcome::Signaled(number) if record.oom_killed => {
             format!("signal {number} ({OUT_OF_MEMORY})")
@@ -189,22 +193,14 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
         (Fault::Died, None, Some(ExitRecord { outcome: Outcome::Failed(failure), .. })) => {
             let settings = &instance.settings.settings;
             let runs_built_image = settings.image.is_none() && settings.pinned.is_some();
-            let (why, hint) = match missing_program(
-                &settings.command,
-                &failure.why,
-            ) {
+            let (why, hint) = match missing_program(&settings.command, &failure.why) {
                 Some(program) if runs_built_image => (
-                    format!("{program} is not in the image's WORKDIR, or its interpreter is missing"),
-                    "copy it there in the Dockerfile; if you do, check its `#!` line or dynamic loader"
-                        .to_owned(),
+                    format!("{program} is not in the image's WORKDIR"),
+                    "copy it there in the Dockerfile".to_owned(),
                 ),
                 Some(program) => (
-                    format!(
-                        "{program} is not in the artifact, or its interpreter is not on this target"
-                    ),
-                    format!(
-                        "[package] must put it at $OUT/{program}; if it does, check its `#!` line or dynamic loader"
-                    ),
+                    format!("{program} is not in the artifact"),
+                    format!("[package] must put it at $OUT/{program}"),
                 ),
                 None => (format!("{} ({})", failure.what, failure.why), failure.way_out.clone()),
             };
@@ -259,7 +255,7 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
 /// The program of `command`, if it is a path in the artifact and the shim's `why` says that
 /// `execve` did not find it.
 fn missing_program<'c>(command: &'c [String], why: &str) -> Option<&'c str> {
-    let is_missing = why.starts_with("executing ") && why.contains("ENOENT");
+    let is_missing = why.starts_with("executing ") && why.ends_with(NO_SUCH_PROGRAM);
     command
         .first()
         .map(String::as_str)
@@ -330,8 +326,7 @@ fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
 fn hint_of_answer(answer: &str) -> &'static str {
     match answer.split_once(" answered ").and_then(|(_, status)| status.get(..3)) {
         Some("400" | "403" | "421") => {
-            "the service may reject the probe's Host header, which is \
-             SERVICE.PIPELINE.ENVIRONMENT: allow that host, or set `health.host`"
+            "the service may reject the probe's Host header: allow that host, or set `health.host`"
         }
         Some("401" | "404" | "405") => {
             "set `health.http` to a path that answers an unauthenticated GET with 200"
@@ -387,7 +382,7 @@ mod tests {
 
     #[test]
     fn missing_program_is_named_only_if_the_artifact_should_have_it() {
-        let why = format!("executing /release/bin/app: {}", nix::errno::Errno::ENOENT);
+        let why = format!("executing /release/bin/app: {NO_SUCH_PROGRAM}");
         assert_eq!(missing_program(&["bin/app".to_owned()], &why), Some("bin/app"));
         assert_eq!(missing_program(&["/bin/app".to_owned()], &why), None);
         assert_eq!(

@@ -177,6 +177,8 @@ fn variable_of(
         Variable::Region => info.region.clone(),
         Variable::Zone => info.zone.clone(),
         Variable::Instance => id.to_owned(),
+        // The servers have filled these in.
+        Variable::Commit | Variable::Domain(_) | Variable::Url(_) => return None,
         Variable::Data => host.confinement.layout.data(deployment).to_str()?.to_owned(),
     })
 }

@@ -13,15 +13,11 @@ use super::{
 };
 use swell_values::{ids::ServiceName, units::Timestamp};
 use swell_wire::service_logs::{
-    LOG_GAPS_MAX, LOG_LINE_BYTES_MAX, LOG_PAGE_BYTES, LOG_RUNS_MAX, LogGap, LogPage, LogScan,
-    LogSearch, ServiceLine,
+    LOG_GAPS_MAX, LOG_PAGE_BYTES, LOG_RUNS_MAX, LogGap, LogPage, LogScan, LogSearch, ServiceLine,
 };
 
 /// Time after which a page is returned although it is not full, so that other readers get a turn.
 pub(crate) const PAGE_WITHIN: Duration = Duration::from_millis(250);
-
-/// Length up to which a line is searched as a whole.
-const SEARCHED_LINE_BYTES_MAX: usize = 128 << 10;
 
 /// The output of a deployment.
 pub(crate) struct DeploymentLog<'a> {
@@ -84,13 +80,11 @@ impl DeploymentLog<'_> {
         }
         pager.page.next.retain(|run, _| runs.contains_key(run));
 
-        let line_bytes_max =
-            if pager.search.is_some() { SEARCHED_LINE_BYTES_MAX } else { LOG_LINE_BYTES_MAX };
         let mut merged = Merged::default();
         for (run, (service, dir)) in runs {
             let after = pager.page.next.get(&run).copied();
             let lines = RunLines::open(&dir, &service, run, after, pager.page.now);
-            merged.advance(Box::new(lines.split_at(line_bytes_max)));
+            merged.advance(Box::new(lines));
         }
         merged
     }
@@ -141,7 +135,7 @@ impl Pager {
         self.page.skipped < self.scan.skip
     }
 
-    fn add(&mut self, ReadLine { mut line, end, lost_bytes, is_split, .. }: ReadLine) {
+    fn add(&mut self, ReadLine { line, end, lost_bytes, is_split, .. }: ReadLine) {
         let was_read_before = self.page.next.insert(line.run, end).is_some();
         self.page.reached = line.at;
         if lost_bytes > 0 && line.at >= self.scan.filter.since {
@@ -161,12 +155,6 @@ impl Pager {
             return;
         }
 
-        if let Some(search) = &self.search
-            && line.text.len() > LOG_LINE_BYTES_MAX
-        {
-            line.text = search.around_match(&line.text);
-            self.add_gap(LogGap::CutLine);
-        }
         self.weight += line.weight();
         self.page.lines.push(line);
     }

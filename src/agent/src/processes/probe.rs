@@ -87,6 +87,17 @@ impl Question {
         }
     }
 
+    /// The same question with `other` as its host. None if that changes nothing.
+    pub fn with_host(&self, other: &str) -> Option<Self> {
+        let mut question = self.clone();
+        let Self::Http { host, .. } = &mut question else { return None };
+        if host == other {
+            return None;
+        }
+        other.clone_into(host);
+        Some(question)
+    }
+
     /// Runs the probe with the timeout `limit`. The error's first line describes why it failed.
     /// Further lines are the response's body or the command's output.
     pub async fn ask(&self, limit: Duration) -> Result<(), String> {
@@ -125,6 +136,11 @@ pub(super) fn is_timeout(answer: &str) -> bool {
 /// Whether the result of a failed probe says that nothing listens on its port.
 pub(crate) fn is_refusal(answer: &str) -> bool {
     answer.lines().next().is_some_and(|line| line.contains("Connection refused"))
+}
+
+/// Whether a probe failed with a status by which frameworks refuse a host.
+pub(super) fn refuses_host(answer: &str) -> bool {
+    answer.lines().next().is_some_and(|line| line.contains(" to `Host: "))
 }
 
 /// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone proves
@@ -192,7 +208,10 @@ async fn get(
         {
             body.extend(frame.into_data().unwrap_or_default());
         }
-        Err(format!("GET http://{address}{path} answered {status}\n{}", brief(&body)))
+        // With these statuses, frameworks refuse a host that they do not know.
+        let may_be_host = [400, 403, 421].contains(&status.as_u16());
+        let to = if may_be_host { format!(" to `Host: {host}`") } else { String::new() };
+        Err(format!("GET http://{address}{path} answered {status}{to}\n{}", brief(&body)))
     };
 
     let mut answer = std::pin::pin!(answer);

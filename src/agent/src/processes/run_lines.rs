@@ -127,6 +127,7 @@ impl RunLines {
             run: self.run,
             stderr: stream != Stream::Stdout,
             text: String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).into_owned(),
+            is_partial: is_split,
         };
         ReadLine { line, start, end: self.position, lost_bytes, is_split }
     }
@@ -158,8 +159,12 @@ impl Iterator for RunLines {
                 return is_old.then(|| self.finish(line, false));
             };
             if next.stream != line.stream || next.offset != self.position.frame {
+                // The other stream has interrupted the line, or rotation has taken its rest.
+                let is_interrupted = next.offset == self.position.frame;
                 self.frame = Some(next);
-                return Some(self.finish(line, false));
+                let mut read = self.finish(line, false);
+                read.line.is_partial = is_interrupted;
+                return Some(read);
             }
             frame = next;
         }

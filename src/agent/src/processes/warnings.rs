@@ -8,7 +8,10 @@ use std::{
 
 use swell_pipeline_file::Service;
 use swell_records::fleet::observation::InstanceWarning;
-use swell_sandbox::shim::{Isolation, ShimSpec, WritableLayer};
+use swell_sandbox::{
+    cgroup::Cgroup,
+    shim::{Isolation, ShimSpec, WritableLayer},
+};
 use swell_values::text::cut;
 
 /// Nobody expects the files in these directories to last.
@@ -35,7 +38,8 @@ const HEAD_BYTES: u64 = 20;
 
 /// Inspects the instance of `service` whose shim is in `dir`. Blocking.
 pub(crate) fn find(dir: &Path, service: &Service) -> Vec<InstanceWarning> {
-    let Ok(ShimSpec { cwd, kind: Isolation::Process(process), .. }) = ShimSpec::read(dir) else {
+    let Ok(ShimSpec { cwd, cgroup, kind: Isolation::Process(process), .. }) = ShimSpec::read(dir)
+    else {
         return Vec::new();
     };
     let mut warnings = Vec::new();
@@ -50,6 +54,11 @@ pub(crate) fn find(dir: &Path, service: &Service) -> Vec<InstanceWarning> {
 
     let volume = volume_without_data(service, &cwd);
     warnings.extend(volume.map(|path| InstanceWarning::DisposableVolume(shown(&path, &cwd))));
+
+    let kills = Cgroup::new(&cgroup).map_or(0, |group| group.usage().oom_kills);
+    if kills > 0 {
+        warnings.push(InstanceWarning::MemoryKills(kills.try_into().unwrap_or(u32::MAX)));
+    }
     warnings
 }
 

@@ -8,14 +8,14 @@ use std::{
 };
 
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
     listeners,
-    probe::{Question, is_refusal, is_timeout},
+    probe::{Question, is_refusal, is_timeout, refuses_host},
     warnings,
 };
 use crate::{
@@ -125,6 +125,8 @@ pub(crate) struct Watch {
     pub key: RunKey,
     pub handle: ShimHandle,
     pub question: Question,
+    /// The host that users send now. It may have changed since the instance started.
+    pub current_host: watch::Receiver<Option<String>>,
     /// The port at which the probe arrives inside a private network.
     pub private_port: Option<u16>,
     pub service: Arc<Service>,
@@ -228,6 +230,27 @@ impl Watch {
         true
     }
 
+    /// Probes once. An instance that refuses the host with which it started is healthy if it serves
+    /// the one that users send now. A gateway of `swell dev` also leads to it without `.localhost`.
+    async fn ask(&self, limit: Duration) -> Result<(), String> {
+        let Err(answer) = self.question.ask(limit).await else { return Ok(()) };
+        if is_timeout(&answer) || is_refusal(&answer) {
+            return Err(answer);
+        }
+        let Some(current) = self.current_host.borrow().clone() else { return Err(answer) };
+        if let Some(question) = self.question.with_host(&current) {
+            return question.ask(limit).await;
+        }
+        let short = current.strip_suffix(".localhost").and_then(|it| self.question.with_host(it));
+        match short {
+            Some(question) if refuses_host(&answer) => match question.ask(limit).await {
+                Err(second) if refuses_host(&second) => Err(answer),
+                result => result,
+            },
+            _ => Err(answer),
+        }
+    }
+
     /// Probes the instance repeatedly, and sends an event whenever the results change.
     async fn probe(mut self) {
         let interval = self.service.health.interval.as_duration();
@@ -243,7 +266,7 @@ impl Watch {
                 .then(|| self.handle.stopped_process());
             let result = match stopped.flatten() {
                 Some(pid) => Err(format!("its process {pid} was stopped by a signal")),
-                None => self.question.ask(limit).await,
+                None => self.ask(limit).await,
             };
             if result.is_err() && self.data_use.was_paused(self.handle.dir(), began) {
                 // A snapshot froze the instance, so the failure says nothing about it.

@@ -242,7 +242,8 @@ impl Attempt {
 
         let instance = self.instance(release)?;
         let shim_dir = self.folder.join("shim");
-        let network = self.context.networks.attach(&instance, &shim_dir, &mut shim).await?;
+        let network =
+            self.context.networks.attach(&instance, &shim_dir, &mut shim, spec.checked).await?;
         // Only admins and the person who asked may read the output of a manual run.
         if !spec.is_manual {
             self.context.forwarding.follow(&shim_dir, &instance).await;

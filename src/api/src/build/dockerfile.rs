@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use swell_pipeline_file::BuiltImage;
+use swell_pipeline_file::{BuiltImage, PipelineFile};
 use swell_records::build::{
     Attempt,
     steps::{StepRecord, StepState},
@@ -59,6 +59,13 @@ pub struct BuiltImageView {
 }
 
 impl BuiltImageView {
+    /// The images among `products`, by the name of their service.
+    pub(super) fn of_services(products: &BTreeMap<String, BuiltImage>) -> BTreeMap<String, Self> {
+        let images =
+            products.iter().filter(|(name, _)| PipelineFile::service_of_files(name).is_none());
+        images.map(|(name, built)| (name.clone(), Self::of(built))).collect()
+    }
+
     pub(super) fn of(built: &BuiltImage) -> Self {
         let bases = built.bases.iter().map(|(name, digest)| (name.to_string(), digest.to_string()));
         Self {

@@ -104,6 +104,10 @@ pub enum ServiceLogEntry {
         /// The line as it was printed, without its line break. Remove control characters before you
         /// print it to a terminal.
         text: String,
+        /// Whether this is only a part of a line. The next entry of the same process and stream
+        /// continues it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        partial: bool,
     },
     /// A notice from the server that some output is missing.
     Notice {

@@ -133,6 +133,9 @@ pub struct AttemptView {
     pub steps: Vec<BuildStepView>,
     /// Image that the attempt built from the Dockerfile, once the cluster has stored it.
     pub built_image: Option<BuiltImageView>,
+    /// Images that were built for single services, by the name of the first service that runs each.
+    #[serde(default)]
+    pub service_images: std::collections::BTreeMap<String, BuiltImageView>,
     /// Why the phases ran without isolation. Null if they were isolated.
     pub unisolated: Option<String>,
     /// Digest of the image that the attempt ran in, set once it has ended. Null if it ran on the
@@ -208,6 +211,7 @@ impl AttemptView {
                 .map(|step| BuildStepView::of(attempt, step))
                 .collect(),
             built_image: attempt.built.as_deref().map(BuiltImageView::of),
+            service_images: BuiltImageView::of_services(&attempt.built_others),
             unisolated: attempt.unisolated.clone(),
             image: attempt.facts.image.map(|digest| digest.to_string()),
             sbom: attempt.facts.sbom.map(|digest| digest.to_string()),

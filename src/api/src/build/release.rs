@@ -71,6 +71,9 @@ pub struct ReleaseView {
     pub artifact: String,
     /// Image that was built from the pipeline's Dockerfile.
     pub built_image: Option<BuiltImageView>,
+    /// Images that were built for single services, by the name of the first service that runs each.
+    #[serde(default)]
+    pub service_images: std::collections::BTreeMap<String, BuiltImageView>,
     /// Id of the build that produced the release.
     pub build: String,
     /// Commit that the release was built from.
@@ -99,6 +102,7 @@ impl ReleaseView {
             number: release.id.number,
             artifact: release.artifact.to_string(),
             built_image: release.file.build.pinned.as_ref().map(BuiltImageView::of),
+            service_images: BuiltImageView::of_services(&release.file.build.pinned_others),
             build: release.build.to_string(),
             commit: release.commit.to_string(),
             git_ref: release.git_ref.clone(),

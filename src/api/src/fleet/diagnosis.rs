@@ -24,7 +24,8 @@ pub struct CauseView {
 
 /// Says that an instance was killed for lack of memory.
 pub fn memory_kill(service: &str, release: &str, limit: Option<ByteSize>) -> String {
-    let killed = format!("service {service} of {release} ran out of memory and was killed");
+    let killed =
+        format!("service {service} of {release} ran out of memory, and a process was killed");
     match limit {
         Some(limit) => format!("{killed} at its limit of {limit}"),
         None => killed,

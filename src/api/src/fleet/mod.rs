@@ -144,9 +144,12 @@ pub struct DeploymentView {
     pub queued_secrets: Vec<String>,
     /// How safe its data is. Null if it has no data that gets snapshots, and no running transfer.
     pub data: Option<DataSafetyView>,
-    /// Number of targets that wait for a restart, because an accessory's password has changed.
+    /// Number of targets that wait for a restart, because `outdated_setting` has changed.
     #[serde(default)]
-    pub old_password_targets: u64,
+    pub outdated_targets: u64,
+    /// What those targets have an old value of: `password` or `address`.
+    #[serde(default)]
+    pub outdated_setting: Option<String>,
 }
 
 /// Rollout that has ended in this environment.

@@ -170,6 +170,7 @@ pub(super) fn outside(step: &Step) -> Words {
         )),
         Step::ChooseFreePort => say("choose a port outside the range, or `auto`"),
         Step::WriteCommand => say("write `command` instead of `args`"),
+        Step::WriteHttpPort => say("write the port for requests as `ports = { http = NUMBER }`"),
         Step::RenameService => {
             say("give the service another name, since it would not get the data")
         }

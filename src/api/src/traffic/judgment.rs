@@ -485,10 +485,11 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
 
     let release = &rollout.release;
     let mut parts = Vec::new();
-    parts.extend(
-        unjudged_because(&rollout.settings)
-            .map(|why| format!("{release} was not judged by its traffic, because {why}")),
-    );
+    // The watch still compares such a release with the time before.
+    let is_watched = matches!(rollout.settings.unsplit, Some(Unsplit::InPlace | Unsplit::Rolling));
+    let lack = if is_watched { "had no canary" } else { "was not judged by its traffic" };
+    let why = unjudged_because(&rollout.settings);
+    parts.extend(why.map(|why| format!("{release} {lack}, because {why}")));
 
     let is_passed =
         |record: &&VerdictRecord| (record.gate, record.verdict) == (Gate::Analysis, Verdict::Pass);

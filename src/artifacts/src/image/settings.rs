@@ -13,8 +13,9 @@ use swell_values::{
     units::Millis,
 };
 
-/// Maximum number of exposed ports to keep. The ports are only used in hints.
-const PORTS_MAX: usize = 16;
+/// Maximum number of exposed ports to keep. It is above what a service may have, so that none
+/// silently loses some.
+const PORTS_MAX: usize = 64;
 /// Limits on the list of ignored fields.
 const IGNORED_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 64;
@@ -46,7 +47,7 @@ pub(super) fn with_config(written: &Value, mut image: Image) -> Result<Image, Im
     // oci-spec lists the ports in a random order.
     let mut exposed = config.exposed_ports().clone().unwrap_or_default();
     exposed.sort_unstable();
-    let ports = exposed.iter().filter_map(|port| port.split('/').next()?.parse().ok());
+    let ports = exposed.iter().filter_map(|port| port.trim_end_matches("/tcp").parse().ok());
     image.ports = ports.take(PORTS_MAX).collect();
 
     let of_check = set_fields(&written["Healthcheck"]).map(|name| format!("Healthcheck.{name}"));
@@ -94,6 +95,9 @@ fn is_honored(field: &str, image: &Image, written: &Value) -> bool {
     match field {
         "Cmd" | "Entrypoint" | "Env" | "Healthcheck" | "Volumes" | "WorkingDir" => true,
         "User" => !image.user.split(':').any(is_too_high),
+        "ExposedPorts" => {
+            written[field].as_object().is_some_and(|all| all.len() == image.ports.len())
+        }
         "StopSignal" => image.stop_signal.is_some(),
         "Healthcheck.Test" | "Healthcheck.Timeout" => {
             image.health_check.is_some() || written["Healthcheck"]["Test"][0] == "NONE"
@@ -150,12 +154,17 @@ mod tests {
         let config = json!({
             "StopSignal": "3", "Volumes": { "/data": {} }, "Tty": false, "Future": "x",
             "Healthcheck": { "Test": ["CMD-SHELL", "a || b"], "Retries": 5, "Interval": 0 },
+            "ExposedPorts": { "80/tcp": {}, "53/udp": {}, "81": {} },
         });
         let image = with_config(&config, Image::default()).unwrap();
         assert_eq!(image.stop_signal.unwrap(), "SIGQUIT");
         assert!(image.volumes.contains("/data"));
+        assert_eq!(image.ports, [80, 81].into());
         assert_eq!(image.health_check.unwrap().command, ["/bin/sh", "-c", "a || b"]);
-        assert_eq!(Vec::from_iter(image.ignored), ["Future", "Healthcheck.Retries"]);
+        assert_eq!(
+            Vec::from_iter(image.ignored),
+            ["ExposedPorts", "Future", "Healthcheck.Retries"]
+        );
 
         let unusable = json!({ "StopSignal": "SIGRTMIN+3", "User": "100000", "Volumes": null });
         let image = with_config(&unusable, Image::default()).unwrap();

@@ -7,7 +7,7 @@ use super::{choose, finish, hold, review::Review};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    follow::{FollowArgs, FollowedResource, ResourceKind},
+    follow::{FollowArgs, FollowedResource, ResourceKind, exit_of},
 };
 use swell_api::{
     request::Why,
@@ -75,7 +75,7 @@ pub async fn promote(context: &Context, args: PromoteArgs) -> Result<Exit> {
     let rollout = context.client()?.send(api::promote_rollout(&args.id, &request)).await?.convert();
     report(context, &rollout)?;
     // Promoting past the last gate ends the rollout, so the command exits with its result.
-    Ok(rollout.view.exit().unwrap_or(Exit::Done))
+    Ok(exit_of(&rollout.view).unwrap_or(Exit::Done))
 }
 
 /// `swell pause`: pauses a rollout.

@@ -47,6 +47,9 @@ pub enum ArtifactCommand {
         /// Write the image that was built from the Dockerfile, as an OCI layout
         #[arg(long)]
         image: bool,
+        /// Service whose image to write, if the release has several
+        #[arg(long, value_name = "NAME", requires = "image")]
+        service: Option<String>,
     },
     /// Prints the public key that verifies provenance
     Key,
@@ -93,13 +96,18 @@ pub struct ListArgs {
 pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
     match command {
         ArtifactCommand::Push(args) => push(context, &context.client()?, args).await,
-        ArtifactCommand::Pull { release, file, image: true } => {
+        ArtifactCommand::Pull { release, file, image: true, service } => {
             context
                 .interrupt
-                .cancelable(Box::pin(built_image::pull(context, &release, &file)))
+                .cancelable(Box::pin(built_image::pull(
+                    context,
+                    &release,
+                    service.as_deref(),
+                    &file,
+                )))
                 .await
         }
-        ArtifactCommand::Pull { release, file, image: false } => {
+        ArtifactCommand::Pull { release, file, image: false, .. } => {
             context.interrupt.cancelable(Box::pin(provenance::pull(context, &release, &file))).await
         }
         ArtifactCommand::Key => provenance::key(context).await,

@@ -9,12 +9,13 @@ use super::skipped_deploys;
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    follow::{FollowArgs, FollowedResource, ResourceKind, follow},
+    follow::{FollowArgs, FollowedResource, ResourceKind, exit_of, follow},
     human,
 };
 use swell_api::{
     build::BuildView,
     event::EventView,
+    progress::resource::{refusal_line, undeployed_line},
     rollout::{RolloutView, requests::RolloutFilter},
 };
 use swell_client::{Answer, Client, api};
@@ -26,9 +27,11 @@ const SEARCHED_MAX: usize = 200;
 
 /// What became of a release in each environment.
 pub struct Report {
-    text: String,
+    /// What was built.
+    heading: String,
+    outcomes: String,
     /// The same text, for a command that prints the addresses later.
-    pub text_without_addresses: String,
+    outcomes_without_addresses: String,
     pub rollouts: Vec<Value>,
     pub refusals: Vec<Value>,
     pub exits: Vec<Exit>,
@@ -48,16 +51,14 @@ pub async fn run(
     if let Some(release) = &build.release
         && report.exits.is_empty()
     {
-        let command = format!("swell deploy {} --release {release}", build.pipeline);
-        context.output.progress(format!(
-            "no environment deploys {release} automatically; deploy it with `{command}`"
-        ));
+        context.output.progress(undeployed_line(&build.pipeline, release));
     }
 
     let exit = report.exit();
+    let text = report.under_heading(&report.outcomes);
     value["rollouts"] = report.rollouts.into();
     value["refusals"] = report.refusals.into();
-    context.output.result(&value, || report.text)?;
+    context.output.result(&value, || text)?;
     Ok(exit)
 }
 
@@ -101,7 +102,7 @@ async fn follow_all(
             followed.insert(environment, rollout.created_at);
             let first = ResourceKind::Rollout.fetch(client, &rollout.id).await?;
             if has_stopped {
-                report.add(&first.view, first.value, first.view.exit().unwrap_or(Exit::Done));
+                report.add(&first.view, first.value, exit_of(&first.view).unwrap_or(Exit::Done));
                 continue;
             }
             let spent = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -114,11 +115,12 @@ async fn follow_all(
 }
 
 impl Report {
-    /// A report that begins with the lines in `text`.
-    pub fn new(text: String) -> Self {
+    /// A report that begins with the lines in `heading`.
+    pub fn new(heading: String) -> Self {
         Self {
-            text_without_addresses: text.clone(),
-            text,
+            heading,
+            outcomes: String::new(),
+            outcomes_without_addresses: String::new(),
             rollouts: Vec::new(),
             refusals: Vec::new(),
             exits: Vec::new(),
@@ -135,9 +137,25 @@ impl Report {
         self.exits.iter().copied().min_by_key(rank).unwrap_or(Exit::Done)
     }
 
+    /// The text, for a command that prints the addresses later.
+    pub fn text_without_addresses(&self) -> String {
+        self.under_heading(&self.outcomes_without_addresses)
+    }
+
+    /// Leaves out the heading if a rollout has failed. A build that is `ready-to-deploy` would
+    /// stand between the failure's cause and its outcome, and seem to contradict both.
+    fn under_heading(&self, outcomes: &str) -> String {
+        let has_failed =
+            matches!(self.exit(), Exit::Failed | Exit::RolledBack | Exit::RollbackFailed);
+        if has_failed && !outcomes.is_empty() {
+            return outcomes.to_owned();
+        }
+        format!("{}{outcomes}", self.heading)
+    }
+
     fn add(&mut self, rollout: &FollowedResource, value: Value, exit: Exit) {
-        self.text += &rollout.result();
-        self.text_without_addresses += &rollout.outcome();
+        self.outcomes += &rollout.result();
+        self.outcomes_without_addresses += &rollout.outcome();
         self.rollouts.push(value);
         self.exits.push(exit);
     }
@@ -178,9 +196,9 @@ async fn add_refusals(
             continue;
         }
         let why = human::printable(&why.unwrap_or_default());
-        let line = format!("{release} was not deployed to {environment}: {why}\n");
-        report.text += &line;
-        report.text_without_addresses += &line;
+        let line = refusal_line(release, &environment, &why);
+        report.outcomes += &line;
+        report.outcomes_without_addresses += &line;
         report.refusals.push(json!({ "environment": environment, "code": code, "why": why }));
         report.exits.push(Exit::Conflict);
     }

@@ -4,7 +4,7 @@ use super::{finish, status};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    follow::{FollowArgs, follow},
+    follow::{FollowArgs, exit_of, follow},
     input::{parse, parse_optional},
 };
 use swell_api::build::CreateBuild;
@@ -72,7 +72,7 @@ pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
 
     if args.verify {
         let first = follow(context, &client, build.convert(), args.follow.timeout, false).await?;
-        if first.resource.exit() != Some(Exit::Done) {
+        if exit_of(&first.resource) != Some(Exit::Done) {
             context.output.result(&first.value, || first.resource.sentence() + "\n")?;
             return Ok(first.exit);
         }

@@ -1,6 +1,7 @@
 //! Shows the steps and the image of a Dockerfile build, and writes that image as an OCI layout.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::Read as _,
     path::{Path, PathBuf},
@@ -20,6 +21,7 @@ use swell_api::{
     open::Open,
 };
 use swell_client::{Client, api};
+use swell_pipeline_file::{BuiltImage, MAIN_IMAGE, PipelineFile};
 use swell_records::build::steps::StepState;
 use swell_values::{digest::Digest, image::Layer};
 
@@ -46,28 +48,62 @@ pub(super) fn steps_text(steps: &[BuildStepView], now: u64) -> String {
     out
 }
 
-/// The image's digest and size, and then its bases, each with a label.
-pub(super) fn image_lines(image: Option<&BuiltImageView>) -> Vec<(&'static str, String)> {
-    let Some(image) = image else { return Vec::new() };
-    let mut lines =
-        vec![("image", format!("{} ({})", image.digest, human::bytes(image.size_bytes)))];
-    for (name, digest) in &image.bases {
-        lines.push(("base", format!("{name} ({})", human::short(digest))));
+/// Each image's digest and size, and then its bases, each with a label.
+pub(super) fn image_lines(
+    main: Option<&BuiltImageView>,
+    of_services: &BTreeMap<String, BuiltImageView>,
+) -> Vec<(&'static str, String)> {
+    let others = of_services.iter().map(|(service, image)| (format!(" of {service}"), image));
+    let mut lines = Vec::new();
+    for (owner, image) in main.map(|image| (String::new(), image)).into_iter().chain(others) {
+        let size = human::bytes(image.size_bytes);
+        lines.push(("image", format!("{} ({size}){owner}", image.digest)));
+        for (name, digest) in &image.bases {
+            lines.push(("base", format!("{name} ({})", human::short(digest))));
+        }
     }
     lines
 }
 
+/// The built image of `service`, or else the release's main or only one.
+fn chosen_image(file: &PipelineFile, release: &str, service: Option<&str>) -> Result<BuiltImage> {
+    let builds = file.image_builds();
+    let name = match (service, &builds[..]) {
+        (_, []) => {
+            return Err(Failure::usage(format!("{release} was not built from a Dockerfile"))
+                .hint("leave out --image to get its artifact"));
+        }
+        (Some(wanted), _) => {
+            let found = file.named_programs().find(|(name, _)| name.as_str() == wanted);
+            found.and_then(|(_, service)| file.image_of(service))
+        }
+        (None, [(MAIN_IMAGE, _), ..]) => Some(MAIN_IMAGE),
+        (None, [(only, _)]) => Some(*only),
+        (None, _) => None,
+    };
+
+    let built = file.built().find(|(built, _)| Some(*built) == name);
+    built.map(|(_, image)| image.clone()).ok_or_else(|| {
+        let built = file.named_programs().filter(|(_, service)| file.image_of(service).is_some());
+        let names = Vec::from_iter(built.map(|(name, _)| name.as_str()));
+        Failure::usage(format!("{release} has built images for {}", names.join(", ")))
+            .hint("choose one of them with --service")
+    })
+}
+
 /// Runs `swell artifact pull --image`.
-pub async fn pull(context: &Context, release: &str, dir: &Path) -> Result<Exit> {
+pub async fn pull(
+    context: &Context,
+    release: &str,
+    service: Option<&str>,
+    dir: &Path,
+) -> Result<Exit> {
     let client = context.client()?;
     let Some(Open::Known(file)) = client.send(api::get_release(release)).await?.view.file else {
         return Err(Failure::usage(format!("this version cannot read {release}"))
             .hint("use the same version of `swell` as the servers"));
     };
-    let Some(built) = file.build.pinned else {
-        return Err(Failure::usage(format!("{release} was not built from a Dockerfile"))
-            .hint("leave out --image to get its artifact"));
-    };
+    let built = chosen_image(&file, release, service)?;
 
     fs::create_dir(dir)
         .map_err(|error| file_error("create", dir, &error).hint("name a new one"))?;

@@ -124,7 +124,9 @@ async fn add(context: &Context, args: AddArgs) -> Result<()> {
     if let Some(service) = &body.service
         && let Some(file) = deployed_file(&client, service).await
     {
-        warn_of_allowed_hosts(context, &file, service.service.as_str(), &added.view.domain);
+        let is_first = is_only_domain(&client, service).await;
+        let name = service.service.as_str();
+        warn_of_allowed_hosts(context, &file, name, &added.view.domain, is_first);
     }
 
     if let Some(certificate) = &added.view.certificate
@@ -157,19 +159,35 @@ async fn deployed_file(client: &Client, service: &ServiceKey) -> Option<Pipeline
     }
 }
 
+/// Whether `service` is known to have a single domain, which `${domain}` therefore names.
+async fn is_only_domain(client: &Client, service: &ServiceKey) -> bool {
+    let filter = DomainFilter { pipeline: Some(service.pipeline.clone()), ..Default::default() };
+    let Ok(domains) = client.list_all(api::list_domains(&filter)).await else { return false };
+    let name = Some(service.to_string());
+    domains.iter().filter(|it| it.view.service == name && it.view.redirect.is_none()).count() == 1
+}
+
 /// The host of a domain that may have a path.
 pub fn host_of(domain: &str) -> &str {
     domain.split('/').next().unwrap_or(domain)
 }
 
 /// Warns if `service` has a list of the hosts that it accepts, and the domain is not in it.
-pub fn warn_of_allowed_hosts(context: &Context, file: &PipelineFile, service: &str, domain: &str) {
+pub fn warn_of_allowed_hosts(
+    context: &Context,
+    file: &PipelineFile,
+    service: &str,
+    domain: &str,
+    is_first: bool,
+) {
     let host = host_of(domain);
     let Some((_, settings)) = file.service.iter().find(|(name, _)| name.as_str() == service) else {
         return;
     };
-    let lacking =
-        settings.env.iter().find(|(name, value)| swell_init::lacks_host(name, value, host));
+    let lacking = settings
+        .env
+        .iter()
+        .find(|(name, value)| swell_init::lacks_host(name, value, host, is_first));
     if let Some((name, _)) = lacking {
         context.output.warn(format!("add {host} to env.{name}, or the application may refuse it"));
     }

@@ -182,7 +182,7 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
     out.extend(deployments.iter().map(kept_domains_lines));
     out.extend(deployments.iter().map(hold_lines));
     out.extend(deployments.iter().map(rotation_line));
-    out.extend(deployments.iter().filter_map(old_password).map(|line| format!("\n{line}\n")));
+    out.extend(deployments.iter().filter_map(outdated).map(|line| format!("\n{line}\n")));
     out
 }
 
@@ -233,13 +233,14 @@ fn rotation_line(deployment: &DeploymentView) -> String {
     format!("\nThe rotation of {secrets} waits for the rollouts of {pipeline} in {environment}\n")
 }
 
-/// A sentence about the targets that wait for a restart with a new password, if there are any.
-pub(super) fn old_password(deployment: &DeploymentView) -> Option<String> {
-    let DeploymentView { pipeline, environment, old_password_targets, .. } = deployment;
-    let targets = human::count(*old_password_targets, "target");
-    (*old_password_targets > 0).then(|| {
+/// A sentence about the targets that wait for a restart with a changed setting, if there are any.
+pub(super) fn outdated(deployment: &DeploymentView) -> Option<String> {
+    let DeploymentView { pipeline, environment, outdated_targets, .. } = deployment;
+    let targets = human::count(*outdated_targets, "target");
+    let setting = deployment.outdated_setting.as_deref().unwrap_or("setting");
+    (*outdated_targets > 0).then(|| {
         format!(
-            "{pipeline} in {environment} has an old password on {targets}; if no rollout or \
+            "{pipeline} in {environment} has an old {setting} on {targets}; if no rollout or \
              restart is running, run `swell restart {pipeline} -e {environment}`"
         )
     })

@@ -6,7 +6,7 @@ use super::or_dash;
 use crate::{
     context::Context,
     failure::{Exit, Result},
-    follow::{FollowedResource, short_ref},
+    follow::{FollowedResource, ResourceKind, short_ref},
     human,
     input::parse_optional,
     output::table,
@@ -78,7 +78,7 @@ pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
 
 /// An entry of the list for `--json`.
 fn tagged(item: &Answer<FollowedResource>) -> Value {
-    let kind = item.view.kind().name();
+    let kind = ResourceKind::of_resource(&item.view).name();
     json!({ "kind": kind, kind: item.value })
 }
 

@@ -70,7 +70,7 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
     let mut value = json!(report);
     value["file"] = json!(folder.join(&path));
     context.output.result(&value, || format!("{}\n{report}", wrote(&path, &report)))?;
-    context.output.progress("\n`swell launch` does all of this for you");
+    context.output.progress(format!("\n{}", report.launch));
     Ok(Exit::Done)
 }
 

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    follow::{FollowedResource, ResourceKind, failed_targets},
+    follow::{FollowedResource, ResourceKind, exit_of, failed_targets},
     human,
     past_time::PastTime,
 };
@@ -195,7 +195,7 @@ async fn follow_attempt(
 }
 
 fn over(context: &Context, resource: &FollowedResource, value: &Value) -> Result<Exit> {
-    let exit = resource.exit().unwrap_or(Exit::Done);
+    let exit = exit_of(resource).unwrap_or(Exit::Done);
     match context.output.json {
         true => {
             context.output.json_line("result", json!({ "exit": exit.code(), "build": value }))?

@@ -44,7 +44,7 @@ pub struct ReconfigureArgs {
     pub follow: FollowArgs,
 }
 
-fn variable(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn variable(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as LOG_LEVEL=debug")?;
     Ok((name.to_owned(), value.to_owned()))
 }

@@ -118,7 +118,7 @@ pub(super) async fn follow_new_password(
             return Ok(Exit::TimedOut);
         }
     }
-    let Some(notice) = health::old_password(deployment) else { return Ok(Exit::Done) };
+    let Some(notice) = health::outdated(deployment) else { return Ok(Exit::Done) };
     context.output.warn(notice);
     Ok(Exit::TimedOut)
 }

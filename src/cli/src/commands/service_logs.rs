@@ -151,12 +151,12 @@ fn entry_text(
 ) -> Result<Option<String>> {
     let printable = |text: &str| human::printable(text.trim_end_matches('\r'));
     let parsed: Open<ServiceLogEntry> = Answer::read(entry.clone())?.view;
-    let (at, target, service, text) = match parsed {
-        Open::Known(ServiceLogEntry::Log { at, target, service, run, text, .. }) => {
+    let (at, target, service, text, is_partial) = match parsed {
+        Open::Known(ServiceLogEntry::Log { at, target, service, run, text, partial, .. }) => {
             if !printed.insert(&target, run, at) {
                 return Ok(None);
             }
-            (at, target, service, printable(&text))
+            (at, target, service, printable(&text), partial)
         }
         Open::Known(ServiceLogEntry::Notice { text }) => {
             context.output.error_line(printable(&text));
@@ -171,7 +171,10 @@ fn entry_text(
         Tone::Faint,
         &format!("{} {target} {service} |", human::date_time(at, &context.zone)),
     );
-    let lines = text.split('\n').map(|line| format!("{origin} {line}\n")).collect();
+    let mark =
+        if is_partial { context.output.paint(Tone::Faint, " [continues]") } else { "".into() };
+    let shown = format!("{text}{mark}");
+    let lines = shown.split('\n').map(|line| format!("{origin} {line}\n")).collect();
     entry["text"] = text.into();
     Ok(Some(lines))
 }

@@ -13,9 +13,11 @@ use super::{
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    follow::{FollowedResource, ResourceKind, call_lines, counts, follow, other_details, verdict},
+    follow::{
+        FollowedResource, Once, ResourceKind, call_lines, counts, exit_of, follow, other_details,
+        verdict,
+    },
     human,
-    once::Once,
     output::info,
     past_time::PastTime,
     traffic,
@@ -144,7 +146,7 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
         FollowedResource::Rollout(rollout) => out = with_rollout_details(out, rollout, now),
     }
 
-    if resource.exit().is_none_or(|exit| exit != Exit::Done) {
+    if exit_of(resource).is_none_or(|exit| exit != Exit::Done) {
         out += &other_details(resource, &mut Once::after(&out)).unwrap_or_default();
     }
     out
@@ -189,7 +191,9 @@ fn attempt_text(attempt: &AttemptView, now: u64) -> String {
         out.extend(digest.iter().map(|digest| format!("  {name:9} {digest}\n")));
     }
 
-    for (name, text) in built_image::image_lines(attempt.built_image.as_ref()) {
+    for (name, text) in
+        built_image::image_lines(attempt.built_image.as_ref(), &attempt.service_images)
+    {
         out += &format!("  {name:9} {text}\n");
     }
 
@@ -328,7 +332,10 @@ pub async fn release(context: &Context, id: &str) -> Result<Exit> {
                 format!("{} by {}", human::ago(release.created_at, context.now_ms()), release.by),
             ),
         ];
-        lines.extend(built_image::image_lines(release.built_image.as_ref()));
+        lines.extend(built_image::image_lines(
+            release.built_image.as_ref(),
+            &release.service_images,
+        ));
         info(lines) + &not_deployed
     })?;
     Ok(Exit::Done)

@@ -7,9 +7,9 @@ use crate::{
     context::Context,
     failure::{Exit, Result},
     follow::{
-        FollowedResource, NewErrors, ResourceKind, other_details, other_failed_targets, verdict,
+        FollowedResource, NewErrors, Once, ResourceKind, other_details, other_failed_targets,
+        verdict,
     },
-    once::Once,
     traffic,
 };
 use swell_api::{cluster::why::WhyView, event::EventView, rollout::RolloutView};

@@ -8,13 +8,17 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    failure_details, lines, new_errors::NewErrors, resource::FollowedResource, tree::Tree,
+    kind::{ResourceKind, exit_of},
+    new_errors::NewErrors,
+    tree::Tree,
 };
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     output::Tone,
-    traffic,
+};
+use swell_api::progress::{
+    failure_details::failure_details, narrator::Narrator, resource::FollowedResource,
 };
 use swell_client::{
     Answer, Client,
@@ -42,7 +46,7 @@ pub async fn follow(
     as_lines: bool,
 ) -> Result<Followed> {
     let Answer { view: mut resource, mut value } = first;
-    let kind = resource.kind();
+    let kind = ResourceKind::of_resource(&resource);
     let mut screen = Screen::new(context, as_lines);
     let id = resource.id().to_owned();
     let mut feed = Feed::start(client.clone(), Some(kind.subject(&id)), None);
@@ -60,7 +64,7 @@ pub async fn follow(
                 .show(&resource, &value)
                 .map_err(|failure| give_up(&mut screen, &resource, failure))?;
         }
-        if let Some(exit) = resource.exit() {
+        if let Some(exit) = exit_of(&resource) {
             break exit;
         }
 
@@ -192,12 +196,10 @@ struct Screen<'a> {
     context: &'a Context,
     tree: Option<Tree>,
     as_lines: bool,
-    shown: Option<FollowedResource>,
-    /// The answer that `shown` was read from.
+    narrator: Narrator,
+    /// The answer that was shown last.
     shown_answer: Value,
     heartbeat_at: Instant,
-    /// The earliest time for the next line of traffic metrics.
-    figures_at: Instant,
 }
 
 impl<'a> Screen<'a> {
@@ -208,43 +210,35 @@ impl<'a> Screen<'a> {
             context,
             tree,
             as_lines,
-            shown: None,
+            narrator: Narrator::new(context.pace.heartbeat_every.as_millis() as u64),
             shown_answer: Value::Null,
             heartbeat_at,
-            figures_at: Instant::now(),
         }
     }
 
     fn show(&mut self, resource: &FollowedResource, value: &Value) -> Result<()> {
         let output = &self.context.output;
+        let now = self.context.now_ms();
         if let Some(tree) = &mut self.tree {
-            tree.show(output, resource, self.context.now_ms());
+            self.narrator.see(resource, now);
+            tree.show(output, resource, &self.narrator.stage_time(resource, now), now);
             return Ok(());
         }
         if self.shown_answer == *value {
             return Ok(());
         }
         if self.as_lines && output.json {
-            let kind = resource.kind().name();
+            let kind = ResourceKind::of_resource(resource).name();
             output.json_line(kind, json!({ kind: value }))?;
         }
 
-        let mut lines = lines::changes(self.shown.as_ref(), resource);
-        if let FollowedResource::Rollout(rollout) = resource
-            && Instant::now() >= self.figures_at
-            && let Some(figures) = traffic::figures(rollout)
-        {
-            self.figures_at = Instant::now() + self.context.pace.heartbeat_every;
-            lines.push(format!("{} {figures}", rollout.id));
-        }
-
+        let lines = self.narrator.see(resource, now);
         if !lines.is_empty() {
             self.heartbeat_at = Instant::now() + self.context.pace.heartbeat_every;
         }
         for line in lines {
             output.progress(line);
         }
-        self.shown = Some(resource.clone());
         self.shown_answer = value.clone();
         Ok(())
     }
@@ -252,7 +246,7 @@ impl<'a> Screen<'a> {
     fn heartbeat(&mut self, resource: &FollowedResource) {
         self.heartbeat_at = Instant::now() + self.context.pace.heartbeat_every;
         if self.tree.is_none() {
-            let line = lines::heartbeat(resource, self.context.now_ms());
+            let line = self.narrator.heartbeat(resource, self.context.now_ms());
             self.context.output.progress(self.context.output.paint(Tone::Faint, &line));
         }
     }

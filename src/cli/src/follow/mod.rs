@@ -1,20 +1,22 @@
 //! Follows a build or rollout until it ends.
 //!
 //! The server computes the state. This module polls that state, draws it, and turns the final state
-//! into an exit code.
+//! into an exit code. The words are in `swell_api::progress`.
 
-mod failure_details;
-mod lines;
+mod kind;
 mod live;
 mod new_errors;
-mod resource;
 mod tree;
 
-pub use failure_details::{failed_targets, failure_details, other_details, other_failed_targets};
-pub use lines::{counts, verdict};
+pub use kind::{ResourceKind, exit_of};
 pub use live::follow;
 pub use new_errors::NewErrors;
-pub use resource::{FollowedResource, ResourceKind, address_lines, call_lines, short_ref};
+pub use swell_api::progress::{
+    failure_details::{failed_targets, other_details, other_failed_targets},
+    lines::{counts, verdict},
+    once::Once,
+    resource::{FollowedResource, address_lines, call_lines, short_ref},
+};
 
 use swell_values::units::Millis;
 

@@ -3,7 +3,9 @@
 use serde_json::Value;
 
 use crate::human;
-use swell_api::{fleet::DeploymentView, processes::NewErrorView, rollout::RolloutView};
+use swell_api::{
+    fleet::DeploymentView, progress::failure_details::new_error, rollout::RolloutView,
+};
 use swell_client::{Client, api};
 use swell_records::health::HealthState;
 
@@ -39,7 +41,7 @@ impl NewErrors {
 
         match client.send(api::get_rollout_errors(&rollout.id)).await {
             Ok(answer) => Self {
-                text: answer.view.errors.iter().map(|error| lines(rollout, error)).collect(),
+                text: answer.view.errors.iter().map(|error| new_error(rollout, error)).collect(),
                 value: answer.value["errors"].clone(),
             },
             Err(error) => {
@@ -49,26 +51,4 @@ impl NewErrors {
             }
         }
     }
-}
-
-fn lines(rollout: &RolloutView, error: &NewErrorView) -> String {
-    let location = error.location.as_ref().map(|place| format!("   ({place})")).unwrap_or_default();
-    let id = &rollout.id;
-    let new = &rollout.release;
-    let old = rollout.stable.as_deref().unwrap_or("the old release");
-    let times = |count| human::count(count, "time");
-    let who = match (error.count, error.old_count) {
-        (count, 0) => format!("Only {new} printed this, {}", times(count)),
-        (0, count) => format!("Since {id} began, {old} printed this {}", times(count)),
-        (count, old_count) => format!(
-            "Since {id} began, {old} printed this {} and {new} {}",
-            times(old_count),
-            times(count)
-        ),
-    };
-    format!(
-        "{who} in service {}:\n  {}\n",
-        error.service,
-        human::printable(&format!("{}{location}", error.message)).replace('\n', " ")
-    )
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{lines, resource::FollowedResource};
 use crate::{
     human,
     output::{Output, Tone, harmless},
@@ -13,6 +12,7 @@ use crate::{
 };
 use swell_api::{
     build::BuildView,
+    progress::{lines, resource::FollowedResource},
     rollout::{GateView, RolloutView},
 };
 use swell_records::rollout::WaveStatus;
@@ -53,10 +53,19 @@ impl Tree {
         Self { multi, head, branches: Vec::new(), traffic: Vec::new(), foot }
     }
 
-    /// Draws the state of a resource.
-    pub fn show(&mut self, output: &Output, resource: &FollowedResource, now_ms: u64) {
-        let passed = human::duration(now_ms.saturating_sub(resource.created_at()));
-        let state = output.state(resource.state());
+    /// Draws the state of a resource, which has been at its stage for `stage_time`.
+    pub fn show(
+        &mut self,
+        output: &Output,
+        resource: &FollowedResource,
+        stage_time: &str,
+        now_ms: u64,
+    ) {
+        let passed = human::duration(now_ms.saturating_sub(resource.created_at())) + " in all";
+        let mut state = output.state(resource.stage());
+        if !resource.ended() {
+            state += &format!(" for {stage_time}");
+        }
         match resource {
             FollowedResource::Build(build) => {
                 let commit = human::commit(human::short(&build.commit), build.is_upload());
@@ -220,9 +229,13 @@ mod tests {
         tree.show(
             &output,
             &FollowedResource::Rollout(serde_json::from_value(rollout).unwrap()),
+            "5s",
             61_000,
         );
-        assert_eq!(tree.head.message(), "r7 shop@12 to production  rolling-out  1m01s");
+        assert_eq!(
+            tree.head.message(),
+            "r7 shop@12 to production  rolling-out for 5s  1m01s in all"
+        );
         assert_eq!(tree.foot.message(), "waiting for 2 targets");
 
         let wave = &tree.branches[1];

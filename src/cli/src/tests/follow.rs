@@ -8,6 +8,11 @@ use swell_records::rollout::FAILURES_KEPT_MAX;
 
 use super::fake::{Fake, Reply, Seen, typed, until};
 use crate::Exit;
+use swell_api::{
+    build::BuildView,
+    progress::{narrator::Narrator, resource::FollowedResource},
+    rollout::RolloutView,
+};
 
 fn rollout(state: &str, more: Value) -> Value {
     let ended = matches!(state, "deployed" | "rolled-back" | "failed" | "canceled" | "preempted");
@@ -610,4 +615,49 @@ async fn deploy_exits_when_an_approval_becomes_due_later() {
     let said = typed(&server.addr, DEPLOY).run().await;
     assert_eq!(said.exit, Exit::AwaitsApproval);
     assert!(said.out.contains("swell approve r7"), "{}", said.out);
+}
+
+fn viewed<T: serde::de::DeserializeOwned + Into<FollowedResource>>(
+    schema: &str,
+    value: Value,
+) -> FollowedResource {
+    serde_json::from_value::<T>(super::fixtures::complete(schema, value)).unwrap().into()
+}
+
+#[test]
+fn each_stage_shows_its_own_time() {
+    let phases = json!([
+        { "phase": "build", "started_at": 1_001_000, "ended_at": 1_300_000 },
+        { "phase": "upload", "started_at": 1_300_000 },
+    ]);
+    let attempts = json!([{ "number": 1, "assigned_at": 1_001_000, "phases": phases }]);
+    let uploading = viewed::<BuildView>("BuildView", build("uploading", attempts));
+    assert_eq!(Narrator::new(0).heartbeat(&uploading, 1_304_000), "b3 uploading for 4s");
+
+    let at =
+        |state| viewed::<RolloutView>("RolloutView", rollout(state, json!({ "waits_for": null })));
+    let mut narrator = Narrator::new(0);
+    narrator.see(&at("rolling-out"), 1_100_000);
+    assert_eq!(
+        narrator.heartbeat(&at("rolling-out"), 1_110_000),
+        "r7 rolling-out for at least 10s"
+    );
+    for now in [1_260_000, 1_265_000] {
+        narrator.see(&at("rolling-back"), now);
+    }
+    assert_eq!(narrator.heartbeat(&at("rolling-back"), 1_267_000), "r7 rolling-back for 7s");
+}
+
+#[test]
+fn first_start_of_a_database_is_not_called_blocked_unless_it_needs_help() {
+    let heartbeat = |hint: Option<&str>| {
+        let wait = json!({ "wait_code": "accessory", "waits_for": "db is starting", "hint": hint });
+        let resource = viewed::<RolloutView>("RolloutView", rollout("blocked", wait));
+        Narrator::new(0).heartbeat(&resource, 1_010_000)
+    };
+    assert_eq!(heartbeat(None), "r7 preparing for 10s; db is starting");
+    assert_eq!(
+        heartbeat(Some("start its agent")),
+        "r7 blocked for 10s; db is starting; start its agent; or cancel with `swell abort r7`"
+    );
 }

@@ -245,6 +245,9 @@ pub struct Limits {
     /// Timeout for the start of an instance's response, measured from the last request byte sent.
     /// The client then gets a 504.
     pub response_timeout: Millis,
+    /// The longest `proxy.timeout` that a service gets. A waiting request holds a connection, so
+    /// the default allows an export or a report, and no more.
+    pub response_timeout_max: Millis,
     /// Idle timeout for request bodies, response bodies and tunnels.
     pub idle_timeout: Millis,
     /// Maximum idle connections kept open to each instance. Each thread gets an equal share,
@@ -281,6 +284,7 @@ impl Default for Limits {
             body_read_timeout: Millis::from_secs(30),
             connect_timeout: Millis::from_secs(1),
             response_timeout: Millis::from_secs(60),
+            response_timeout_max: Millis::from_secs(15 * 60),
             idle_timeout: Millis::from_secs(300),
             upstream_idle_max: 256,
             upstream_idle_timeout: Millis::from_secs(1),
@@ -320,6 +324,19 @@ impl Limits {
             *limit = (*limit as u128 * available / needed).max(1) as usize;
         }
         true
+    }
+
+    /// The response timeout of a service that asks for `wanted`. It may always have as much as a
+    /// service that does not ask.
+    pub fn response_timeout_for(&self, wanted: Option<Millis>) -> Millis {
+        let longest = self.response_timeout_max.max(self.response_timeout);
+        wanted.map_or(self.response_timeout, |wanted| wanted.min(longest))
+    }
+
+    /// How long the response of a service that asks for `wanted` may pause.
+    pub fn response_pause_for(&self, wanted: Option<Millis>) -> Duration {
+        let granted = wanted.map(|wanted| self.response_timeout_for(Some(wanted)).as_duration());
+        self.idle().max(granted.unwrap_or_default())
     }
 
     /// [`Self::idle_timeout`], as the standard library's type.

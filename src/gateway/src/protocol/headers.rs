@@ -52,6 +52,9 @@ pub struct Peer {
     pub is_secure: bool,
     /// Whether the peer is a proxy whose forwarding fields are believed.
     pub is_trusted: bool,
+    /// Whether the peer belongs to the pipeline that it calls, such as that pipeline's own nginx.
+    /// Its forwarding fields reach the service, but the gateway does not believe them.
+    pub is_sibling: bool,
     /// The gateway's entry in `X-Forwarded-For`.
     address: Option<HeaderValue>,
     /// The first request's host, cached because later requests nearly always have the same one.
@@ -66,6 +69,7 @@ impl Peer {
             ip,
             is_secure,
             is_trusted: false,
+            is_sibling: false,
             address: ip.to_string().try_into().ok(),
             first_host: OnceLock::new(),
         }
@@ -223,7 +227,7 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 /// Rewrites a client's header fields for an instance. The client's own forwarding fields are
-/// dropped unless the peer is trusted.
+/// dropped unless the peer is trusted, or belongs to the same pipeline.
 pub fn prepare_request(
     headers: &mut HeaderMap,
     version: Version,
@@ -233,7 +237,7 @@ pub fn prepare_request(
     strip_hop_by_hop(headers);
     let is_dropped = |name: &&HeaderName| {
         is_never_forwarded(name)
-            || !peer.is_trusted && is_of_a_proxy(name)
+            || !peer.is_trusted && !peer.is_sibling && is_of_a_proxy(name)
             || **name == header::TRAILER && announces_forbidden_trailer(headers)
     };
     for name in headers.keys().filter(is_dropped).cloned().collect::<Vec<_>>() {

@@ -108,7 +108,7 @@ async fn forward(
     match tunnel::accepted(exchange, &answered.response) {
         Some(upgrade) => Ok(tunnel::open(exchange, routed, upgrade, answered)),
         None => {
-            let response = relay::pass_on(exchange, answered);
+            let response = relay::pass_on(exchange, answered, routed.outgoing.timeout);
             Ok(response_buffer::apply(exchange, routed, response))
         }
     }

@@ -101,6 +101,7 @@ pub fn bare_outgoing(method: Method) -> Outgoing {
         body: OutgoingBody::Empty,
         is_grpc: false,
         has_host: false,
+        timeout: None,
     }
 }
 

@@ -132,6 +132,12 @@ impl Front {
         self.negotiate(stream, Arc::new(inbound), stop).await
     }
 
+    fn has_no_outside_callers(&self) -> bool {
+        let table = self.proxy.table.load();
+        let closed = &table.names.sites.internal.without_outside_callers;
+        self.entrance.service.as_deref().is_some_and(|service| closed.contains(service))
+    }
+
     /// Finds out who is at the other end. With the PROXY protocol, that is the balancer's client.
     async fn identify(
         &self,
@@ -141,7 +147,9 @@ impl Front {
     ) -> Result<Peer, BoxError> {
         // A calling service is no proxy, even if its target is in a trusted network.
         if self.entrance.is_internal {
-            return Ok(Peer::new(address, false));
+            let mut peer = Peer::new(address, false);
+            peer.is_sibling = self.has_no_outside_callers();
+            return Ok(peer);
         }
 
         let trust = &self.proxy.trust;

@@ -18,6 +18,7 @@ use tokio::{
 };
 
 use super::support::*;
+use crate::config::Limits;
 use swell_values::units::Millis;
 use swell_wire::routing::table::{Instance, InstanceState};
 
@@ -260,6 +261,57 @@ async fn instance_that_never_answers_times_out() {
     let (status, body) = gateway.get("/").await;
     assert!(status == 504 && body.contains("did not answer within 2s"), "{status} {body}");
     assert_eq!(silent.hits(), 1, "it may still be working on it");
+}
+
+/// A gateway with `limits`, whose service at `address` asks for a timeout of `wanted`.
+async fn with_timeout(limits: Limits, address: SocketAddr, wanted: Millis) -> Running {
+    let mut config = config();
+    config.limits = limits;
+    let gateway = Running::with(config).await;
+    let (key, mut route) = route(SERVICE, vec![instance(address, "a")]);
+    Arc::make_mut(&mut route).proxy.timeout = Some(wanted);
+    gateway.table.apply(&table(1, vec![(key, route)])).unwrap();
+    gateway
+}
+
+#[tokio::test]
+async fn service_gets_its_own_timeout_up_to_the_limit_of_the_gateway() {
+    let silent = Upstream::start(|_| std::future::pending()).await;
+    let limits = Limits {
+        response_timeout: Millis(1000),
+        response_timeout_max: Millis(3000),
+        ..config().limits
+    };
+    let cases = [
+        (Millis(2000), "within 2s; if it needs longer, raise `proxy.timeout`"),
+        (
+            Millis(60_000),
+            "within 3s; if it needs longer, raise the gateway's `response_timeout_max`",
+        ),
+    ];
+    for (wanted, advice) in cases {
+        let gateway = with_timeout(limits.clone(), silent.address, wanted).await;
+        let began = std::time::Instant::now();
+        let (status, body) = gateway.get("/").await;
+        assert!(status == 504 && body.contains(advice), "{status} {body}");
+        assert!(began.elapsed() >= wanted.min(limits.response_timeout_max).as_duration());
+    }
+}
+
+#[tokio::test]
+async fn response_may_pause_for_as_long_as_its_service_asks() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let limits = Limits { idle_timeout: Millis(1000), ..config().limits };
+    let gateway = with_timeout(limits, listener.local_addr().unwrap(), Millis(60_000)).await;
+    let instance = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(stream.read(&mut [0; 4096]).await.unwrap() > 0);
+        stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\na").await.unwrap();
+        tokio::time::sleep(Millis(2000).as_duration()).await;
+        stream.write_all(b"b").await.unwrap();
+    };
+    let ((status, body), ()) = tokio::join!(gateway.get("/"), instance);
+    assert!(status == 200 && body == "ab", "{status} {body}");
 }
 
 #[tokio::test]

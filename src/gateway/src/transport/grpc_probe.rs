@@ -66,5 +66,6 @@ fn health_check() -> Outgoing {
         body: OutgoingBody::Buffered(empty_message),
         is_grpc: true,
         has_host: false,
+        timeout: None,
     }
 }

@@ -15,6 +15,7 @@ use crate::{
         stored_body::{Replay, StoredBody},
     },
 };
+use swell_values::units::Millis;
 
 /// A request that is ready to be sent to an instance.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ pub struct Outgoing {
     pub is_grpc: bool,
     /// Whether the client named a host, which HTTP/1.0 does not require.
     pub has_host: bool,
+    /// The service's `proxy.timeout`.
+    pub timeout: Option<Millis>,
 }
 
 impl Outgoing {

@@ -38,6 +38,7 @@ use crate::{
     split::tally::{FIRST_CHECK, Tally},
 };
 use swell_system::sockets::prepare;
+use swell_values::units::Millis;
 
 /// Maximum number of header fields in an instance's response.
 const ANSWER_HEADERS_MAX: usize = 256;
@@ -67,6 +68,7 @@ struct Wait<'a> {
     tally: &'a mut Tally,
     first_check: Instant,
     due: Instant,
+    limit: Millis,
 }
 
 /// An HTTP/1.1 connection. It closes once this value is dropped and the last response has ended.
@@ -136,8 +138,10 @@ impl Upstream {
         mut turn: Option<Turn>,
         now: Instant,
     ) -> Result<Response<Incoming>, Failure> {
-        let due = now + self.limits.response_timeout.as_duration();
-        let mut wait = Wait { endpoint, tally, first_check: due.min(now + FIRST_CHECK), due };
+        let limit = self.limits.response_timeout_for(outgoing.timeout);
+        let due = now + limit.as_duration();
+        let first_check = due.min(now + FIRST_CHECK);
+        let mut wait = Wait { endpoint, tally, first_check, due, limit };
         if outgoing.is_grpc {
             // Boxed, so that other requests need not move its large future.
             return Box::pin(self.send_grpc(outgoing, &mut wait)).await;
@@ -221,7 +225,7 @@ impl Upstream {
         Ok(Connection { sender, deadline: Box::pin(sleep_until(due)), handover })
     }
 
-    /// Waits for `answer` until it is due, which is no earlier than `response_timeout` after the
+    /// Waits for `answer` until it is due, which is no earlier than its time limit after the
     /// last request byte sent, so that a long upload does not time out. The same `timer` drives the
     /// checks for a hang, which therefore cost a quick request nothing.
     async fn in_time<T>(
@@ -240,8 +244,7 @@ impl Upstream {
             }
 
             let now = Instant::now();
-            let due_ms =
-                body.sent_ms().map_or(0, |sent_ms| sent_ms + self.limits.response_timeout.0);
+            let due_ms = body.sent_ms().map_or(0, |sent_ms| sent_ms + wait.limit.0);
             let due = wait.due.max(now + Duration::from_millis(due_ms.saturating_sub(now_ms())));
             if due <= now {
                 return Err(Failure::TimedOut);

@@ -5,4 +5,4 @@ pub mod admission;
 pub mod authentication;
 pub mod authorization;
 mod named;
-mod service_output;
+pub mod service_output;

@@ -11,6 +11,7 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use serde_json::{Map, Value};
 
 use crate::{app::App, problem::Problem};
+use swell_raft::View;
 use swell_rules::authorization::access::{Permission, Resource, Rights};
 
 /// The field by which a `TargetFailureView` is recognized.
@@ -36,15 +37,20 @@ pub async fn withhold(
     }
 
     let filtered = app.read(move |view| {
-        let mut value = serde_json::from_slice(&bytes).map_err(Problem::internal)?;
-        let may_read = |deployment: &Resource| {
-            rights.allows(view, Permission::ReadOutput, deployment).unwrap_or(false)
-        };
-        remove(&mut value, None, &may_read);
-        Ok(value.to_string())
+        let value = serde_json::from_slice(&bytes).map_err(Problem::internal)?;
+        Ok(readable_part(view, &rights, value).to_string())
     });
     head.headers.remove(CONTENT_LENGTH);
     Ok(Response::from_parts(head, Body::from(filtered.await?)))
+}
+
+/// Returns `value`, the JSON of a view, without the output that `rights` do not cover.
+pub fn readable_part(view: &View, rights: &Rights, mut value: Value) -> Value {
+    let may_read = |deployment: &Resource| {
+        rights.allows(view, Permission::ReadOutput, deployment).unwrap_or(false)
+    };
+    remove(&mut value, None, &may_read);
+    value
 }
 
 /// Output belongs to the nearest object around it that names a deployment.

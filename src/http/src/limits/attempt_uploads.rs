@@ -7,6 +7,9 @@ use parking_lot::Mutex;
 
 use swell_artifacts::store::Stored;
 use swell_values::{digest::Digest, ids::RunnerName, image::LAYERS_MAX};
+
+/// Maximum number of layers that one attempt uploads, for all of its images together.
+const UPLOADED_LAYERS_MAX: usize = 4 * LAYERS_MAX;
 use swell_wire::build::{assignment::AttemptKey, report::UploadKind};
 
 /// Maximum number of distinct objects per attempt. An attempt needs three, plus another log each
@@ -41,7 +44,7 @@ impl AttemptUploads {
         attempts.retain(|attempt, _| live.contains(attempt));
         let Uploads { objects, layers } = attempts.entry(attempt).or_default();
         if kind == UploadKind::Layer {
-            if layers.len() < LAYERS_MAX {
+            if layers.len() < UPLOADED_LAYERS_MAX {
                 layers.entry(digest).or_default();
             }
             return layers.contains_key(&digest);

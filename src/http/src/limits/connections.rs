@@ -11,6 +11,11 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+/// An extension of each request. It is canceled when the server stops, a few seconds before the
+/// connection is cut.
+#[derive(Debug, Clone, Default)]
+pub struct Stopping(pub CancellationToken);
+
 /// All connections that wait for a request.
 #[derive(Debug)]
 pub struct Connections {

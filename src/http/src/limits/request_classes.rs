@@ -15,6 +15,7 @@ use hyper::{
     body::{Frame, SizeHint},
     header::{CONNECTION, HeaderValue, RETRY_AFTER},
 };
+use parking_lot::Mutex;
 use strum::VariantArray;
 use tokio::sync::Semaphore;
 
@@ -56,6 +57,8 @@ pub enum RequestClass {
     Output,
     /// Files of the dashboard, which anybody may ask for.
     Dashboard,
+    /// Pushes that are stored, and whose senders follow the build and the rollout.
+    Followers,
 }
 
 impl RequestClass {
@@ -95,6 +98,7 @@ impl RequestClass {
             | RequestClass::Transfer
             | RequestClass::Results
             | RequestClass::Caches
+            | RequestClass::Followers
             | RequestClass::Layers => 10,
         }
     }
@@ -119,6 +123,7 @@ impl RequestClass {
             RequestClass::Hook => "deliveries of forges and sign-ins",
             RequestClass::Output => "uploads of output",
             RequestClass::Dashboard => "requests for the dashboard",
+            RequestClass::Followers => "followed pushes",
         }
     }
 
@@ -196,6 +201,9 @@ const VOLUMES: usize = 64;
 
 /// Requests for files of the dashboard, which are answered from memory.
 const DASHBOARD_FILES: usize = 256;
+
+/// Pushes that are followed at once. Each reads its builds or rollouts twice a second.
+const FOLLOWERS: usize = 32;
 
 /// Half of a fleet of 50,000, plus a margin. A server has this many agents when one of three
 /// servers is lost.
@@ -312,18 +320,28 @@ impl Limits {
             RequestClass::Hook => HOOKS,
             RequestClass::Output => self.outputs,
             RequestClass::Dashboard => DASHBOARD_FILES,
+            RequestClass::Followers => FOLLOWERS,
         }
     }
 }
 
 /// One request's slot in its class. The slot is freed when the last clone is dropped.
 #[derive(Debug, Clone)]
-pub struct Slot(#[expect(dead_code, reason = "held, not read")] Arc<dyn Any + Send + Sync>);
+pub struct Slot(Arc<Mutex<Option<Box<dyn Any + Send>>>>);
 
 impl Slot {
+    fn holding(held: impl Any + Send) -> Self {
+        Self(Arc::new(Mutex::new(Some(Box::new(held)))))
+    }
+
     /// Attaches `held` to the slot, so that both are released together.
-    pub fn with(self, held: impl Any + Send + Sync) -> Self {
-        Self(Arc::new((self, held)))
+    pub fn with(self, held: impl Any + Send) -> Self {
+        Self::holding((self, held))
+    }
+
+    /// Frees the slot in all clones, for a request that goes on in another class.
+    pub fn release(&self) {
+        self.0.lock().take();
     }
 }
 
@@ -345,7 +363,7 @@ impl RequestSlots {
     /// Takes a slot for a request. Returns `None` if all are taken.
     pub fn enter(&self, class: RequestClass) -> Option<Slot> {
         let permit = Arc::clone(&self.0[class as usize]).try_acquire_owned().ok()?;
-        Some(Slot(Arc::new(permit)))
+        Some(Slot::holding(permit))
     }
 }
 

@@ -22,7 +22,7 @@ use swell_artifacts::{
     store::Stored,
 };
 use swell_pipeline_file::BuiltImage;
-use swell_records::build::BuildAction;
+use swell_records::build::{Attempt, BuildAction};
 use swell_rules::{artifact::image::built::known_layers, build::assignment::assigned_build};
 use swell_values::{
     digest::Digest,
@@ -61,8 +61,10 @@ pub async fn claim(
             Ok((build, known))
         })
         .await?;
-    let recorded = build.live_attempt().and_then(|live| live.built.as_ref());
-    if recorded.is_some_and(|built| built.configuration == claim.configuration) {
+    let mut recorded = build.live_attempt().into_iter().flat_map(Attempt::products);
+    if recorded
+        .any(|(name, built)| name == claim.name && built.configuration == claim.configuration)
+    {
         return Ok(Json(Vec::new()));
     }
 
@@ -80,10 +82,11 @@ pub async fn claim(
         return Ok(Json(missing));
     }
 
+    let name = claim.name.clone();
     let built = Box::new(verify(&app, claim, origins).await?);
     let (build, attempt) = attempt;
     let guards = Guards { idempotency_key: None, fingerprint: None, if_revision: None };
-    app.propose(caller, guards, BuildAction::RecordImage { build, attempt, built }).await?;
+    app.propose(caller, guards, BuildAction::RecordImage { build, attempt, built, name }).await?;
     Ok(Json(Vec::new()))
 }
 
@@ -127,7 +130,7 @@ async fn origin_of(
 
 /// Reads each new layer, so that no target unpacks other files under its chain id.
 async fn verify(app: &App, claim: ImageClaim, origins: Vec<Origin>) -> Result<BuiltImage, Problem> {
-    let ImageClaim { configuration, layers: claimed, bases } = claim;
+    let ImageClaim { configuration, layers: claimed, bases, .. } = claim;
     let mut layers = Vec::new();
     for (ClaimedLayer { diff_id, .. }, origin) in claimed.into_iter().zip(origins) {
         layers.push(match origin {

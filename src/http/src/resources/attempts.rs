@@ -152,8 +152,8 @@ async fn check_artifact(
         )
     };
 
-    let built = build.live_attempt().and_then(|attempt| attempt.built.as_ref());
-    let layers = built.into_iter().flat_map(|built| &built.image.layers);
+    let built = build.live_attempt().into_iter().flat_map(|attempt| attempt.products());
+    let layers = built.flat_map(|(_, built)| &built.image.layers);
     let mut objects = vec![artifact.digest, artifact.manifest];
     objects.extend(layers.flat_map(|layer| [layer.digest, layer.manifest]));
     for digest in objects {

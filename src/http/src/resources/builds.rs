@@ -223,7 +223,7 @@ pub async fn create(
 }
 
 /// Replaces an annotated tag of a hosted repository with the commit that it tags.
-async fn peeled(
+pub async fn peeled(
     app: &App,
     pipeline: &Pipeline,
     found: FoundCommit,

@@ -21,7 +21,7 @@ use swell_records::{
     rejection::Rejection,
     tables::ReadTables,
 };
-use swell_rules::{authorization::access::Rights, network::domain::addresses::Frontends};
+use swell_rules::{authorization::access::Rights, network::addresses::Frontends};
 use swell_system::clock::unix_ms;
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, PipelineName},

@@ -2,20 +2,22 @@
 //! store.
 
 use axum::{
+    Extension,
     body::Body,
     extract::{Request, State},
     response::{IntoResponse, Response},
 };
 use hyper::StatusCode;
 
-use super::attempts;
+use super::{attempts, followed_pushes};
 use crate::{
     app::App,
     auth::{caller::Caller, rights::CallerRights},
     input::At,
+    limits::{connections::Stopping, request_classes::Slot},
     problem::Problem,
 };
-use swell_repositories::Access;
+use swell_repositories::{Access, with_messages};
 use swell_rules::authorization::access::{Permission, Resource};
 use swell_values::{
     ids::{IdError, RepositoryName},
@@ -28,6 +30,7 @@ pub async fn serve(
     CallerRights(rights): CallerRights,
     Caller(caller): Caller,
     At((name, sub_path)): At<(String, String)>,
+    Extension(slot): Extension<Slot>,
     request: Request,
 ) -> Result<Response, Problem> {
     let Some(hosted) = &app.git else {
@@ -52,9 +55,16 @@ pub async fn serve(
     let repository = Resource::Repository(name.clone());
     let may_push = app.read(move |view| Ok(rights.allows(view, Permission::Push, &repository)?));
     let access = if may_push.await? {
-        Access::Write { pusher: caller }
+        Access::Write { pusher: caller.clone() }
     } else {
-        Access::Read { fetcher: caller }
+        Access::Read { fetcher: caller.clone() }
     };
-    Ok(hosted.serve(&name, &sub_path, access, request).await.map(Body::new).into_response())
+    let stopping = request.extensions().get::<Stopping>().cloned().unwrap_or_default();
+    let response = hosted.serve(&name, &sub_path, access, request).await;
+    let response = with_messages(response, move |pushed| {
+        // The transfer is over, and others need its slot.
+        slot.release();
+        followed_pushes::follow(app, caller, pushed, stopping)
+    });
+    Ok(response.map(Body::new).into_response())
 }

@@ -25,6 +25,7 @@ pub mod environments;
 pub mod events;
 pub mod flags;
 pub mod fleet_map;
+pub mod followed_pushes;
 pub mod forges;
 pub mod gateways;
 pub mod git;

@@ -50,7 +50,7 @@ use swell_values::{
 use swell_views::targets::name_of;
 use swell_wire::{
     build::excerpt::SEARCH_CHARS_MAX,
-    service_logs::{LOG_PAGE_BYTES, LogFilter, LogPage, LogSearch},
+    service_logs::{LOG_PAGE_BYTES, LOG_PAGE_WEIGHT_MAX, LogFilter, LogPage, LogSearch},
 };
 
 /// Maximum number of targets that a filtered log covers, unless it is followed.
@@ -59,7 +59,7 @@ const SEARCHED_TARGETS_MAX: usize = 1000;
 const TAIL_DEFAULT: u32 = 100;
 
 /// The largest page as MessagePack, in bytes.
-const PAGE_BYTES_MAX: usize = 4 * LOG_PAGE_BYTES;
+const PAGE_BYTES_MAX: usize = LOG_PAGE_WEIGHT_MAX + 2 * LOG_PAGE_BYTES;
 
 /// Streams the output of a pipeline's services, merged by time, with one JSON object per line. The
 /// targets filter all output that they keep. A notice reports any output that is left out.

@@ -134,6 +134,7 @@ fn entries_of(run: &TaskRun, output: &OutputPart, wanted: &Wanted) -> Vec<Servic
         run: run.id.0,
         stderr: false,
         text: line.to_owned(),
+        partial: false,
     }));
     entries
 }

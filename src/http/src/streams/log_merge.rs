@@ -146,7 +146,8 @@ impl MergedLog {
             .iter_mut()
             .filter_map(|source| Some((source.log.lines.front()?.at, source)));
         let (_, source) = heads.min_by_key(|(at, _)| *at)?;
-        let ServiceLine { at, service, run, stderr, text } = source.log.lines.pop_front()?;
+        let ServiceLine { at, service, run, stderr, text, is_partial } =
+            source.log.lines.pop_front()?;
         Some(ServiceLogEntry::Log {
             at: at.0,
             target: source.name.clone(),
@@ -154,6 +155,7 @@ impl MergedLog {
             run,
             stderr,
             text,
+            partial: is_partial,
         })
     }
 }

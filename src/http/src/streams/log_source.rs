@@ -7,9 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use swell_values::units::Timestamp;
-use swell_wire::service_logs::{
-    LOG_LINE_BYTES_MAX, LOG_RUNS_MAX, LogFilter, LogGap, LogPage, LogScan, ServiceLine,
-};
+use swell_wire::service_logs::{LOG_RUNS_MAX, LogFilter, LogGap, LogPage, LogScan, ServiceLine};
 
 /// Maximum number of places to return to. Beyond it, the second pass reads more again.
 const MARKS_MAX: usize = 32;
@@ -147,7 +145,6 @@ impl LogSource {
 
 /// Says what `gap` on `target` means for the reader, and what to do about it.
 pub fn gap_sentence(target: &str, gap: &LogGap) -> String {
-    let line_kib = LOG_LINE_BYTES_MAX >> 10;
     match gap {
         LogGap::Deleted { service, until } => format!(
             "{target} has deleted output of {service} from before {}; `forward_to_journal` in the \
@@ -163,10 +160,10 @@ pub fn gap_sentence(target: &str, gap: &LogGap) -> String {
             "{target} cannot read the rest of the output of a process of {service}; check its disk"
         ),
         LogGap::SplitLine => {
-            format!("lines from {target} that exceed {line_kib} KiB are split into several")
+            format!("very long lines from {target} are split into parts")
         }
         LogGap::CutLine => format!(
-            "{target} has lines that exceed {line_kib} KiB, of which a search shows only a part; \
+            "{target} has very long lines, of which a search shows only a part; \
              read them with --since and --until instead"
         ),
         LogGap::TooManyRuns => format!(
@@ -203,7 +200,14 @@ mod tests {
             }
             let at = Timestamp(number);
             let text = String::new();
-            page.lines.push(ServiceLine { at, service: name("web"), run: 1, stderr: false, text });
+            page.lines.push(ServiceLine {
+                at,
+                service: name("web"),
+                run: 1,
+                stderr: false,
+                text,
+                is_partial: false,
+            });
         }
         page
     }

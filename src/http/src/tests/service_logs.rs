@@ -30,6 +30,7 @@ fn page(service: &str, times: impl IntoIterator<Item = u64>, has_more: bool) -> 
         run: 1,
         stderr: false,
         text: at.to_string(),
+        is_partial: false,
     };
     LogPage { lines: times.into_iter().map(line).collect(), has_more, ..LogPage::default() }
 }

@@ -25,6 +25,28 @@ pub struct Malformed {
     why: Why,
 }
 
+/// Reads the file `name`, which is in YAML, JSON or TOML, so that its values can be accounted for.
+pub fn read_data(name: &str, text: &str) -> Result<node::Node, Malformed> {
+    let start = Place::start_of(name);
+    let refuse = |before: &str, why| start.at_line(before.matches('\n').count() + 1).refuse(why);
+    // JSON is YAML too, once it is written without tabs and unusual escapes.
+    let text = if name.ends_with(".toml") {
+        let value: serde_json::Value = toml::from_str(text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start));
+            refuse(before.unwrap_or_default(), "it is not valid TOML")
+        })?;
+        format!("{value:#}")
+    } else if name.ends_with(".json") {
+        let value: serde_json::Value = serde_json::from_str(text)
+            .map_err(|error| start.at_line(error.line()).refuse("it is not valid JSON"))?;
+        format!("{value:#}")
+    } else {
+        text.to_owned()
+    };
+    let documents = yaml::parse(&text, &start, &mut Budget::default())?;
+    Ok(documents.into_iter().next().unwrap_or_default())
+}
+
 /// A line of a file.
 #[derive(Debug, Clone, Default)]
 pub struct Place {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{Miss, Outcome};
 use crate::{
-    app::{App, COPY_ALL},
     project::Project,
+    providers::app::{App, COPY_ALL},
     text::{capture, file_name, matches, parent},
     versions::Language,
 };

@@ -2,8 +2,8 @@
 
 use super::{Miss, Outcome};
 use crate::{
-    app::App,
     project::Project,
+    providers::app::App,
     text::{capture, words},
     versions::Language,
 };
@@ -43,6 +43,8 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
         build_with_gradle(&mut app, version)
     };
     app.draft.build.cache_key = project.locate(manifest);
+    // Checks of licenses and of style read every file outside their tool's own directory.
+    app.draft.build.cache_folder = Some(if is_maven { "target/.cache" } else { ".gradle/.cache" });
     if app.depends_on(r"io\.quarkus") {
         app.package(format!(
             "cp -R {}/quarkus-app/. $OUT",

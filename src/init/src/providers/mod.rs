@@ -1,10 +1,13 @@
 //! The providers, in the order in which they are tried. What a project declares about itself comes
-//! before what its language suggests.
+//! before what its language suggests. `app` has the steps that those of a single application share.
 
+mod app;
 mod compose;
 mod dockerfile;
+mod downloads;
 mod go;
 mod java;
+mod litefs;
 mod node;
 mod other;
 mod php;
@@ -13,7 +16,11 @@ mod ruby;
 mod rust;
 mod static_site;
 
-use crate::{draft::Draft, formats::Malformed, project::Project, text::matches, variables};
+use self::{app::App, compose::hide_all};
+use crate::{
+    address, address_rules::ServerFiles, draft::Draft, formats::Malformed, known_images,
+    project::Project, text::matches,
+};
 
 /// Why a provider made no draft.
 pub enum Miss {
@@ -52,8 +59,8 @@ const PROVIDERS: [Provider; 10] = [
 
 /// Files that tell other platforms how to deploy the project.
 const FOREIGN_FILES: &str = concat!(
-    r"^(heroku\.yml|fly\.toml|render\.yaml|railway\.(json|toml)|(nixpacks|netlify)\.toml|Aptfile|",
-    r"railpack\.json|vercel\.json|app\.yaml|serverless\.yml|config/deploy\.yml|Procfile\.\w+)$",
+    r"^(railway\.(json|toml)|(nixpacks|netlify)\.toml|Aptfile|railpack\.json|vercel\.json|",
+    r"app\.yaml|serverless\.yml|Procfile\.\w+|fly[.-][\w.]+\.toml|config/deploy\.\w+\.yml)$",
 );
 
 /// The names of the providers, in the order in which they are tried.
@@ -68,9 +75,16 @@ pub fn provider_names() -> Vec<&'static str> {
 pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, Miss> {
     let mut misses = Vec::new();
     let mut found = None;
+    let mut last_resort: Option<(&str, Draft)> = None;
     let mut is_guarded = false;
     for provider in PROVIDERS.iter().filter(|it| chosen.is_none_or(|name| name == it.name)) {
         match (provider.draft)(project) {
+            Ok(draft) if draft.yields.is_some() => {
+                if last_resort.is_some() {
+                    misses.extend(draft.yields.clone());
+                }
+                last_resort.get_or_insert((provider.name, draft));
+            }
             Ok(draft) => {
                 found = Some((provider.name, draft));
                 break;
@@ -84,8 +98,14 @@ pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, Miss>
             Err(malformed @ Miss::Malformed(_)) => return Err(malformed),
         }
     }
+    if let (Some(_), Some((name, yielded))) = (&found, &last_resort) {
+        misses.extend(yielded.yields.clone());
+        let own = Vec::from_iter(yielded.services.iter().filter(|it| it.image.is_none()));
+        let is_closed = !own.is_empty() && !own.iter().any(|it| it.is_public());
+        is_guarded |= *name == "compose" && (is_closed || own.iter().any(|it| it.is_internal));
+    }
 
-    let (name, mut draft) = match found {
+    let (name, mut draft) = match found.or(last_resort) {
         Some(found) => found,
         None if chosen.is_some() => {
             return Err(misses.pop().map_or(Miss::Absent, Miss::Unusable));
@@ -93,18 +113,37 @@ pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, Miss>
         None => ("", other::draft(project)),
     };
     if is_guarded {
-        compose::hide_all(&mut draft);
+        hide_all(&mut draft, "the Compose file did not publish the application to everybody");
+    }
+    if name != "compose"
+        && let Some(doubt) = address_doubt(project, &draft)
+    {
+        hide_all(&mut draft, &doubt);
     }
     misses.into_iter().for_each(|why| draft.skip(why));
     report_unused_files(project, name, &mut draft);
-    variables::check_local_addresses(&mut draft);
+    address::follow_domain(&mut draft);
+    known_images::set_addresses(&mut draft);
     Ok(draft)
+}
+
+/// Why a single application may have admitted only some addresses.
+fn address_doubt(project: &Project<'_>, draft: &Draft) -> Option<String> {
+    let mut files = ServerFiles::new(project);
+    match &draft.build.dockerfile {
+        Some(build) => {
+            files.add_build(&build.context, &Project::new(project.view, "").read(&build.path));
+        }
+        None => files.add(project, ".", ""),
+    }
+    files.doubt()
 }
 
 /// Lists the files that say how to build or deploy the project, and that the draft does not name.
 fn report_unused_files(project: &Project<'_>, used: &str, draft: &mut Draft) {
     let mut named = [&draft.origin, &draft.unused.join(" ")].map(String::as_str).join(" ");
-    named.extend(draft.build.dockerfile.iter().map(|build| format!(" {}", build.path)));
+    let builds = draft.programs().filter_map(|service| service.build.as_ref());
+    named.extend(builds.chain(&draft.build.dockerfile).map(|build| format!(" {}", build.path)));
     let is_named = |path: &str| {
         let is_it = |word: &str| word == path || project.locate(path).as_deref() == Some(word);
         named.split([' ', ',', ':']).any(is_it)
@@ -113,14 +152,15 @@ fn report_unused_files(project: &Project<'_>, used: &str, draft: &mut Draft) {
     let is_image = ["compose", "dockerfile"].contains(&used);
     let candidates = &PROVIDERS[..if is_image { 2 } else { PROVIDERS.len() - 1 }];
 
-    for path in project.files().into_iter().filter(|path| path.matches('/').count() <= 1) {
+    for path in project.files().into_iter().filter(|path| path.matches('/').count() <= 2) {
         let owner = || candidates.iter().find(|provider| matches(provider.files, path));
-        if matches(FOREIGN_FILES, path) || path == "Procfile" && used == "compose" {
+        if matches(FOREIGN_FILES, path) {
             draft.skip(path);
         } else if let Some(owner) = owner()
             && !is_named(path)
         {
-            if owner.name != used && (owner.draft)(project).is_ok() {
+            let reads_it = |other: Draft| other.origin.split([' ', ',']).any(|word| word == path);
+            if owner.name != used && (owner.draft)(project).is_ok_and(reads_it) {
                 draft.skip(format!("{path}; `swell init --force --from {}` tries it", owner.name));
             } else if is_image || owner.name != used {
                 draft.skip(path);
@@ -130,10 +170,10 @@ fn report_unused_files(project: &Project<'_>, used: &str, draft: &mut Draft) {
 }
 
 /// Adds what the application's language and framework suggest to an application in an image.
-fn apply_habits(app: &mut crate::app::App<'_>) {
+fn apply_habits(app: &mut App<'_>) {
     let languages =
         [ruby::habits, php::habits, python::habits, go::habits, rust::habits, java::habits];
-    if !languages.iter().any(|habits| habits(app)) {
+    if !languages.iter().any(|habits| habits(app)) && !other::habits(app) {
         node::habits(app);
     }
 }

@@ -1,9 +1,9 @@
 //! The draft for a project that no provider recognizes. It is a form to fill in.
 
 use crate::{
-    app::{App, COPY_ALL},
     draft::Draft,
     project::Project,
+    providers::app::{App, COPY_ALL},
     text::words,
 };
 
@@ -23,9 +23,10 @@ const MARKERS: [&str; 10] = [
 
 /// Describes `project` from its Makefile and its Procfile, if it has them.
 pub fn draft(project: &Project<'_>) -> Draft {
-    let has_processes = !crate::procfile::processes(project).is_empty();
+    let declared = crate::declared::Declared::of(project);
+    let has_processes = !declared.processes.is_empty();
     let mut app = if has_processes {
-        App::new(project, "application", "Procfile")
+        App::new(project, "application", &declared.origins[0])
     } else {
         App::new(project, "unknown", "no known file")
     };
@@ -48,4 +49,17 @@ pub fn draft(project: &Project<'_>) -> Draft {
         );
     }
     app.finish()
+}
+
+/// Reads the code of a language that has no provider, so that its variables and its stores are
+/// found. False if the project is in none of them.
+pub(super) fn habits(app: &mut App<'_>) -> bool {
+    let manifests = app.project.find(r"^(mix\.exs|([\w.-]+/)?[\w.-]+\.[cf]sproj)$");
+    if manifests.is_empty() {
+        return false;
+    }
+    app.dependencies = app.project.read_all(&manifests);
+    // Elixir's other settings are fixed when it is compiled.
+    app.code = app.project.code(r"\.(ex|[cf]s)$|(^|/)(runtime|releases|prod)\.exs$");
+    true
 }

@@ -2,10 +2,11 @@
 
 use super::{Miss, Outcome, node};
 use crate::{
-    app::{App, COPY_ALL},
-    draft::Service,
+    draft::{Draft, Service},
     project::Project,
+    providers::app::{App, COPY_ALL},
     secrets::Source,
+    stores,
     text::{capture, matches, parent, words},
     versions::Language,
 };
@@ -31,6 +32,8 @@ const BUILT_IN: &str = concat!(
     "pdo|pdo_sqlite|phar|posix|random|reflection|session|simplexml|sodium|spl|sqlite3|tokenizer|",
     "xml|xmlreader|xmlwriter|zlib)$",
 );
+/// Those that Docker's official image of Drupal adds to that one.
+const OF_DRUPAL: &str = "^(gd|pdo_mysql|pdo_pgsql|zip)$";
 
 /// Installs with Composer, and serves the directory of the front page.
 pub(super) fn draft(project: &Project<'_>) -> Outcome {
@@ -48,7 +51,6 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
         install(&mut app, &version);
     }
     app.package(COPY_ALL);
-    check_extensions(&mut app);
 
     let declared = capture(
         r"heroku-php-\w+ (?:-\w \S+ )*([\w/]+?)/?$",
@@ -57,7 +59,9 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     let root = declared.unwrap_or(parent(page).to_owned());
     app.web.listen(Some(80));
     app.has_final_command = true;
+    let needed = needed_extensions(&app);
     let mut draft = app.finish();
+    provide_extensions(&mut draft, needed, &version);
     if let Some(web) = draft.services.first_mut() {
         web.command = vec!["sh".to_owned(), "-c".to_owned(), start_script(project, web, &root)];
     }
@@ -77,18 +81,42 @@ fn install(app: &mut App<'_>, version: &str) {
     node::build_assets(app);
 }
 
-fn check_extensions(app: &mut App<'_>) {
+/// The extensions that the application needs beside those of the official image.
+fn needed_extensions(app: &App<'_>) -> Vec<String> {
     let mut needed = crate::text::captures(r#""ext-(\w+)""#, &app.project.read("composer.json"));
     let calls =
         [("gd", "imagecreate"), ("mysqli", "new mysqli|mysqli_connect"), ("pgsql", "pg_connect")];
     let called = calls.into_iter().filter(|(_, call)| matches(call, &app.code));
     needed.extend(called.map(|(name, _)| name.to_owned()));
     needed.retain(|name| !matches(BUILT_IN, &name.to_lowercase()));
+    needed
+}
+
+/// Chooses an image with the `needed` extensions and those for the accessories, if there is one.
+fn provide_extensions(draft: &mut Draft, mut needed: Vec<String>, version: &str) {
+    if !needed.iter().any(|name| matches("^(mysqli|pgsql)$", name)) {
+        let stores = draft.accessories.iter().filter_map(stores::store_of);
+        needed.extend(stores.filter_map(|store| match store.program {
+            "mysqld" => Some("pdo_mysql".to_owned()),
+            "postgres" => Some("pdo_pgsql".to_owned()),
+            _ => None,
+        }));
+    }
     needed.sort();
     needed.dedup();
-    if !needed.is_empty() {
-        app.draft.check(format!(
-            "the image lacks the PHP extensions {}: name one that has them, or write a Dockerfile",
+    if needed.is_empty() {
+        return;
+    }
+    if needed.iter().all(|name| matches(OF_DRUPAL, name)) && ["8.4", "8.5"].contains(&version) {
+        let image = format!("drupal:php{version}-apache");
+        draft.services.iter_mut().for_each(|service| service.image = Some(image.clone()));
+        draft.check(format!(
+            "{image} is used only as PHP with the extensions {}, which the image `php` lacks",
+            needed.join(", ")
+        ));
+    } else {
+        draft.check(format!(
+            "THE IMAGE LACKS the PHP extensions {}: name one that has them, or write a Dockerfile",
             needed.join(", ")
         ));
     }
@@ -162,19 +190,22 @@ fn describe_laravel(app: &mut App<'_>) {
     if app.project.read("bootstrap/app.php").contains("health: '/up'") {
         app.web.probe.declare("/up");
     }
-    let connection = capture(r"^DB_CONNECTION=(\w+)", &app.project.read(".env.example"));
+    let example = app.project.read(".env.example");
+    let usual = matches("^DB_HOST=", &example).then(|| "mysql".to_owned());
+    let connection = capture(r"^DB_CONNECTION=(\w+)", &example).or(usual);
     match connection.as_deref() {
         Some("sqlite") | None => {
             let file = app.web.kept_file("database.sqlite");
             app.web.set("DB_DATABASE", file);
         }
-        Some(server) => {
-            app.dependencies += &format!(" {server}");
-            app.draft
-                .check(format!("the application needs an image with the extension pdo_{server}"));
-        }
+        Some(server) => app.dependencies += &format!(" {server}"),
     }
     app.web.keep("./storage/app");
+    let settings = app.project.code(r"(?i)(^|/)config/session\.php$");
+    let default = capture(r"env\('SESSION_DRIVER', *'(\w+)'", &settings);
+    if capture(r"^SESSION_DRIVER=(\w+)", &example).or(default).is_some_and(|it| it == "file") {
+        app.kept.push("./storage/framework/sessions".to_owned());
+    }
     app.keep_database = Some(|_| {});
     if !app.project.content_of("app/Jobs").is_empty() {
         app.workers.push(("worker".to_owned(), words("php artisan queue:work")));

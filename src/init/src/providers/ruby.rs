@@ -2,10 +2,10 @@
 
 use super::{Miss, Outcome, node};
 use crate::{
-    app::{App, COPY_ALL},
     project::{Project, without_comments},
+    providers::app::{App, COPY_ALL},
     secrets::Source,
-    text::{capture, captures, matches, parent, words},
+    text::{capture, captures, matches, words},
     versions::Language,
 };
 
@@ -105,7 +105,11 @@ fn describe_rails(app: &mut App<'_>) {
     app.web.set("RAILS_LOG_TO_STDOUT", "1");
     app.web.set("RAILS_SERVE_STATIC_FILES", "1");
     app.web.set_secret("SECRET_KEY_BASE", app.draft.secrets.add("secret_key_base", Source::Random));
-    if matches(r"application\.credentials\b|require_master_key *= *true", &app.code) {
+    let has_credentials = !project.find(r"^config/credentials.*\.enc$").is_empty()
+        || project.read_ignored("config/master.key").is_some();
+    if has_credentials && app.code.contains("application.credentials")
+        || matches("require_master_key *= *true", &app.code)
+    {
         // The view reads no link that leads out of the repository, and neither may the command.
         let source = match project.read_ignored("config/master.key") {
             Some(_) => Source::File(crate::text::join(&project.folder, "config/master.key")),
@@ -126,6 +130,11 @@ fn describe_rails(app: &mut App<'_>) {
             app.implied.push("DATABASE_URL");
         }
     }
+    // Any later commit may begin to attach files, so it does not count whether a model does yet.
+    let production = without_comments(&project.read("config/environments/production.rb"));
+    if matches(r"active_storage\.service *=.*\blocal\b", &production) {
+        app.kept.push("./storage".to_owned());
+    }
     app.keep_database = Some(keep_files);
 }
 
@@ -140,16 +149,11 @@ fn uses_sqlite(project: &Project<'_>) -> bool {
 }
 
 fn keep_files(app: &mut App<'_>) {
-    let production = without_comments(&app.project.read("config/environments/production.rb"));
-    let has_attachments = matches("has_(one|many)_attached|has_rich_text", &app.code);
-    if has_attachments && production.contains("active_storage.service = :local") {
-        app.web.keep("./storage");
-    }
     if app.has_database_server() || !uses_sqlite(&app.project) {
         return;
     }
     let file = capture(r"database: *(\S*production\S*)", &database_settings(&app.project));
-    if file.is_some_and(|file| parent(&file) == "storage") {
+    if file.is_some_and(|file| file.starts_with("storage/")) {
         app.web.keep("./storage");
     } else {
         let file = app.web.kept_file("production.sqlite3");

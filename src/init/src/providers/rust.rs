@@ -2,8 +2,8 @@
 
 use super::{Miss, Outcome};
 use crate::{
-    app::App,
     project::Project,
+    providers::app::App,
     text::{capture, matches, parent},
     versions::Language,
 };

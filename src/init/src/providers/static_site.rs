@@ -1,7 +1,7 @@
 //! Sites whose files are served as they are committed.
 
 use super::{Miss, Outcome};
-use crate::{app::App, project::Project, text::parent};
+use crate::{project::Project, providers::app::App, text::parent};
 
 const PAGES: [&str; 7] = [
     "index.html",

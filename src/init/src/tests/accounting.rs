@@ -23,6 +23,7 @@ fn value_is_converted_without_a_note() {
         ("environment: { PORT: 9000 }", r#"env.PORT = "9000""#),
         ("environment: [CLEARED=]", r#"env.CLEARED = """#),
         ("build: { args: [APP=] }", r#"args.APP = """#),
+        ("expose: [9000]", "ports.tcp-9000 = 9000"),
         ("scale: 3", "instances = 3"),
         ("restart: unless-stopped", "[service.web]"),
     ];
@@ -48,7 +49,7 @@ fn value_that_is_not_converted_is_named() {
         ("volumes: ['data:/data:ro']", "keys of web: volumes[0].read_only"),
         ("volumes: ['data:/data', 'sockets:/run/app']", "keys of web: volumes[1]"),
         ("secrets: [{ source: a, target: /etc/a }]", "keys of web: secrets[0].target"),
-        ("expose: [8000, 9000]", "keys of web: expose[1]"),
+        ("expose: [8000, '9000/udp']", "keys of web: expose[1]"),
         (
             "deploy: { resources: { limits: { cpus: 1 }, reservations: { cpus: 1 } } }",
             "resources.reservations",
@@ -56,7 +57,7 @@ fn value_that_is_not_converted_is_named() {
         ("scale: 3\n    volumes: ['data:/data']", "keys of web: scale"),
         (
             "ports: ['80:8000', '5514:5514/udp', '7000-7001:7000-7001']",
-            "ports: 5514/udp, 7000, 7001",
+            "does not publish 5514/udp, 7000, 7001 yet",
         ),
         ("hostname: one\n    environment: { DB: 'a://me@one:1' }", "the host one does not exist"),
         ("command: migrate && serve", "web.command IS CUT"),
@@ -88,8 +89,9 @@ networks: { back: {} }";
 fn service_with_other_build_arguments_does_not_run_the_first_image() {
     let mailer = "  mailer: { build: { context: ., args: { APP: mailer } } }";
     let files = project("build: { context: ., args: { APP: api } }", mailer);
-    assert_has(&files, &["the service mailer IS LEFT OUT", "`args` differ"]);
-    assert_lacks(&files, "[service.mailer]");
+    let file = parsed(&files);
+    let argument = |name| service(&file, name).build.as_ref().unwrap().args["APP"].as_str();
+    assert_eq!([argument("web"), argument("mailer")], ["api", "mailer"]);
 }
 
 #[test]

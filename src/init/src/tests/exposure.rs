@@ -1,7 +1,5 @@
 //! Tests that no service is more public after the conversion than it was under Compose.
 
-use swell_pipeline_file::PipelineFile;
-
 use super::*;
 
 const DOCKERFILE: &str = "\n-- Dockerfile\nFROM scratch\nEXPOSE 8000\nCMD [\"serve\"]";
@@ -15,7 +13,8 @@ fn is_public(files: &str) -> bool {
     let file = PipelineFile::parse(&text).unwrap();
     let (_, web) = file.service.iter().find(|(name, _)| name.as_str() == "web").unwrap();
     assert!(!web.ports.is_empty(), "{text}");
-    let is_reported = report.checks.iter().any(|note| note.starts_with("service.web IS INTERNAL"));
+    let says_so = r"\Aservice.web (IS INTERNAL|is internal: requests reach it through)";
+    let is_reported = report.checks.iter().any(|note| crate::text::matches(says_so, note));
     assert_eq!(is_reported, web.proxy.internal, "{report}");
     !web.proxy.internal
 }
@@ -190,18 +189,188 @@ fn provider_that_takes_over_publishes_no_more_than_compose() {
         )
     };
     assert!(is_public(&project("ports: ['80:8000']")));
-    assert!(!is_public(&project("ports: ['127.0.0.1:80:8000']")));
+    for keys in ["ports: ['127.0.0.1:80:8000']", "expose: [8000]", ""] {
+        assert!(!is_public(&project(keys)), "{keys}");
+    }
     let labeled = project("labels: [traefik.http.routers.app.middlewares=login]");
     assert!(!is_public(&labeled));
     assert_has(&format!("\n-- index.html\n{labeled}"), &["static = ", "proxy.internal = true"]);
 }
 
 #[test]
-fn report_names_the_restriction_and_the_route() {
+fn proxy_that_does_more_is_kept_with_its_rules_in_front_of_the_service() {
     let more = "location /api/ { proxy_pass http://api:9000; } location /internal/ { deny all; }";
     let files =
         format!("{DOCKERFILE}\n{}", behind_nginx(&format!("server {{ {FORWARD} {more} }}")));
-    let notes =
-        ["RESTRICTED", "swell domain add HOST/api", "front does more than forward (`deny`)"];
-    assert_has(&files, &notes);
+    assert_has(&files, &["the proxy front is kept, because it does more than forward (`deny`)"]);
+    assert_eq!(public_names(&files), ["front"]);
+    let file = parsed(&files);
+    assert_eq!(service(&file, "front").mounted_files["a.conf"], "/etc/nginx/conf.d/a.conf");
+}
+
+#[test]
+fn kept_proxy_is_internal_if_its_rules_would_let_everybody_in() {
+    let with = |rule: &str| {
+        format!("{DOCKERFILE}\n{}", behind_nginx(&format!("server {{ {FORWARD} {rule} }}")))
+    };
+    assert_eq!(public_names(&with("auth_basic closed;")), ["front"]);
+    assert!(public_names(&with("allow 10.0.0.0/8; deny all;")).is_empty());
+    let uncommitted = with("auth_basic closed;").replace("-- a.conf", "-- a.conf (ignored)");
+    assert!(public_names(&uncommitted).is_empty());
+}
+
+#[test]
+fn proxy_that_needs_docker_is_left_out_in_the_file_too() {
+    let labels = alone("labels: ['traefik.http.routers.web.middlewares=login']");
+    let files = format!("{DOCKERFILE}\n{labels}  front: {{ image: traefik, ports: ['80:80'] }}");
+    let text = propose(&Repository::of(&files), &request("")).unwrap().text;
+    assert!(text.contains("\n# left out: front: "), "{text}");
+    assert!(public_names(&files).is_empty());
+}
+
+#[test]
+fn any_use_of_the_address_and_any_unread_include_closes_a_proxy() {
+    let nginx = |rule: &str| behind_nginx(&format!("server {{ {FORWARD} {rule} deny all; }}"));
+    let caddy =
+        |rule: &str| behind_caddy(&format!("a.test {{\n {rule}\n reverse_proxy web:8000\n}}"));
+    let office =
+        nginx("include /opt/office;").replace("volumes: [", "volumes: ['./o:/opt/office', ");
+    let haproxy = "image: haproxy, ports: ['80:80'], volumes: ['./h:/etc/haproxy/haproxy.cfg']";
+    let closed = [
+        nginx("allow ${OFFICE};"),
+        nginx("set $who $remote_addr;"),
+        nginx("include /opt/office;"),
+        nginx("include /opt/rules/*.conf;"),
+        format!("{office}\n-- o\nallow 10.0.0.0/8;"),
+        caddy("@out not expression `{remote_host}.startsWith(\"10.\")`"),
+        caddy("@out `!remote_ip(\"10.0.0.0/8\")`"),
+        caddy("import office"),
+        behind(haproxy, "-- h\nuse_backend b if { src 10.0.0.0/8 }\nserver s web:8000"),
+    ];
+    for files in closed {
+        assert!(public_names(&format!("{DOCKERFILE}\n{files}")).is_empty(), "{files}");
+    }
+    let open = [
+        nginx("include mime.types; include fastcgi_params; allow all; # allow 10.0.0.0/8;\n"),
+        nginx("proxy_set_header X-Real-IP $remote_addr; log_format a\n '$remote_addr';"),
+        format!("{office}\n-- o\ngzip on;"),
+    ];
+    for files in open {
+        assert_eq!(public_names(&format!("{DOCKERFILE}\n{files}")), ["front"], "{files}");
+    }
+}
+
+#[test]
+fn image_with_a_rule_about_addresses_is_internal_with_and_without_compose() {
+    let images = [
+        ("php:8-apache\nCOPY . /var/www/html/", "admin/.htaccess", "Require ip 10.0.0.0/8"),
+        ("nginx\nCOPY [\"site\", \"/etc/nginx/conf.d/a.conf\"]", "site", "allow 10.0.0.0/8;"),
+        ("debian\nRUN apt-get install nginx\nCOPY . .\nCMD nginx", "a.conf", "include /opt/a;"),
+    ];
+    for compose in [alone("ports: ['80:80']"), String::new()] {
+        for (image, path, rule) in images {
+            let files = format!(
+                "\n{compose}-- Dockerfile\nFROM {image}\nEXPOSE 80\n-- index.html\n-- {path}\n"
+            );
+            assert_has(&format!("{files}{rule}"), &["IS INTERNAL", "--publish web"]);
+            assert!(public_names(&format!("{files}{rule}")).is_empty(), "{files}");
+            let usual = format!("{files}Require all denied\n-- www.conf\n; Allow plugins");
+            assert_eq!(public_names(&usual), ["web"], "{files}");
+        }
+    }
+}
+
+#[test]
+fn network_that_binds_one_address_closes_its_ports() {
+    let bound = |address: &str| {
+        let option = format!("com.docker.network.bridge.host_binding_ipv4: {address}");
+        alone("ports: [8000]")
+            + &format!("networks: {{ default: {{ driver_opts: {{ {option} }} }} }}")
+    };
+    assert!(!is_public(&bound("127.0.0.1")));
+    assert!(is_public(&bound("0.0.0.0")));
+}
+
+#[test]
+fn setting_of_this_machine_that_may_guard_a_service_is_not_lost() {
+    let with = |example: &str, real: &str| {
+        let compose = alone("ports: [8000], env_file: .env");
+        format!("{compose}-- .env.example\n{example}\n-- .env (ignored)\n{real}")
+    };
+    assert!(!is_public(&with("AUTH_ENABLED=false", "AUTH_ENABLED=true")));
+    assert!(!is_public(&with("OPEN_DOOR=true", "CITY=Oslo")));
+    assert!(!is_public(&with("", "AUTH_MODE=oidc")));
+    for keys in ["environment: [AUTH_ENABLED=true]", "command: serve --auth"] {
+        let later = format!("-- compose.override.yaml\nservices: {{ web: {{ {keys} }} }}");
+        assert!(!is_public(&(alone("ports: [8000]") + &later)), "{keys}");
+    }
+    let proxied = behind_nginx(&format!("server {{ {FORWARD} location /a {{ deny all; }} }}"));
+    let later = "-- compose.override.yaml\nservices: { web: { environment: [AUTH=true] } }";
+    assert!(public_names(&format!("{DOCKERFILE}\n{proxied}\n{later}")).is_empty());
+
+    let files = with("ADMIN_PASSWORD=\nCITY=Rome", "ADMIN_PASSWORD=Oslo1\nCITY=Oslo\nDEBUG=true");
+    assert!(is_public(&files));
+    let files = format!("{DOCKERFILE}\n{files}");
+    assert_has(&files, &["secrets.ADMIN_PASSWORD = ", "values are not used: CITY"]);
+    assert_lacks(&files, "Oslo");
+}
+
+/// The programs that a stranger reaches, whichever port their images expose.
+fn public_names(files: &str) -> Vec<String> {
+    let mut file = parsed(files);
+    let mut names = Vec::new();
+    for (name, service) in &mut file.service {
+        let image = service.pinned.get_or_insert_default();
+        std::sync::Arc::make_mut(image).ports.insert(8000);
+        service.take_image_ports(false).unwrap();
+        if service.traffic_port().is_some() && !service.proxy.internal {
+            names.push(name.to_string());
+        }
+    }
+    assert!(file.programs().all(|program| program.publish.is_empty()));
+    names
+}
+
+/// Each part of a layout comes with whether it lets everybody through.
+#[test]
+fn no_combination_of_ports_proxies_and_files_is_more_public_than_under_compose() {
+    let sources = ["build: .", "image: example/web", "build: ., command: npm run dev"];
+    let own_ports = [
+        ("", false),
+        ("expose: [8000],", false),
+        ("ports: ['127.0.0.1:81:8000'],", false),
+        ("healthcheck: { test: 'curl localhost:8000' },", false),
+        ("labels: [traefik.http.routers.a.middlewares=login],", false),
+        ("ports: ['81:8000'],", true),
+    ];
+    let entrances = [("'127.0.0.1:80:80'", false), ("'80:80'", true)];
+    let rules = [("", true), ("auth_basic closed;", false), ("allow 10.0.0.0/8;", false)];
+    let others =
+        ["", "-- Procfile\nweb: serve", "-- fly.toml\n[http_service]\ninternal_port = 8000"];
+
+    for source in sources {
+        for (ports, is_open) in own_ports {
+            let compose = format!("-- compose.yaml\nservices:\n  web: {{ {ports} {source} }}\n");
+            for other in others {
+                let files = format!("{DOCKERFILE}\n{compose}{other}");
+                assert!(is_open || public_names(&files).is_empty(), "{files}");
+            }
+            for (entrance, is_reached) in entrances {
+                for (rule, lets_all_in) in rules {
+                    let files = format!(
+                        "{DOCKERFILE}\n{compose}  front: {{ image: nginx, ports: [{entrance}], \
+                         volumes: ['./a.conf:/etc/nginx/conf.d/a.conf'] }}\n\
+                         -- a.conf\nserver {{ {FORWARD} {rule} }}"
+                    );
+                    for name in public_names(&files) {
+                        let was_public = match name.as_str() {
+                            "web" => is_open || is_reached && lets_all_in,
+                            _ => is_reached && !rule.contains("allow"),
+                        };
+                        assert!(was_public, "{name} is public for {files}");
+                    }
+                }
+            }
+        }
+    }
 }

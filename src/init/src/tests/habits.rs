@@ -47,7 +47,8 @@ CMD ["node", "app.js"]
 sign(process.env.JWT_SECRET)
 "#;
     assert_has(files, &["the image's command, port 3000", "secrets.JWT_SECRET"]);
-    assert_has(&files.replace(r#""node", "app.js""#, r#""bash""#), &["npm run dev, port 5173"]);
+    let with_shell = files.replace(r#""node", "app.js""#, r#""bash""#);
+    assert_has(&with_shell, &["Node.js, from", "node app.js", "it starts no application"]);
 }
 
 #[test]
@@ -234,7 +235,7 @@ FROM python:3.13
 COPY . .
 CMD gunicorn shop.wsgi
 "#;
-    let notes = ["NOTHING SERVES /assets/, which", "VISITORS SEE YOUR CODE", "EACH DEPLOY LOSES"];
+    let notes = ["the proxy front is kept", "VISITORS SEE YOUR CODE", "EACH DEPLOY LOSES"];
     let files = format!("{DJANGO_AS_GENERATED}{compose}");
     assert_has(&files, &notes);
     assert_has(&files, &[r#"env.FORWARDED_ALLOW_IPS = "*""#]);

@@ -48,15 +48,11 @@ fn address_is_asked_for_once_the_accessory_is_removed() {
 }
 
 #[test]
-fn file_gets_the_domain_and_the_environment_of_the_request() {
-    let request = Request {
-        domain: Some("shop.example.com".to_owned()),
-        environment: Some("live".to_owned()),
-        ..request("")
-    };
+fn file_follows_the_domain_and_gets_the_environment_of_the_request() {
+    let request = Request { environment: Some("live".to_owned()), ..request("") };
     let proposal = propose(&Repository::of(FLASK), &request).unwrap();
     let text = proposal.text;
-    assert!(text.contains(r#"ALLOWED_HOSTS = "shop.example.com,${service}."#), "{text}");
+    assert!(text.contains(r#"ALLOWED_HOSTS = "${domain},${service}."#), "{text}");
     assert!(text.contains("[deploy.live]"), "{text}");
     assert!(!proposal.report.checks.concat().contains("host name"));
 }

@@ -2,16 +2,22 @@
 
 mod accounting;
 mod containers;
+mod declarations;
 mod exposure;
 mod habits;
+mod hazards;
 mod languages;
 mod launch;
+mod losses;
 mod malformed;
+mod meaning;
 mod reading;
 mod safety;
 mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use swell_pipeline_file::{PipelineFile, Service};
 
 use crate::{Proposal, Request, View, propose};
 
@@ -81,6 +87,18 @@ fn shown_in(folder: &str, files: &str) -> String {
 
 fn shown(files: &str) -> String {
     shown_in("", files)
+}
+
+/// The pipeline file for `files`.
+#[track_caller]
+fn parsed(files: &str) -> PipelineFile {
+    PipelineFile::parse(&propose(&Repository::of(files), &request("")).unwrap().text).unwrap()
+}
+
+/// The service or accessory `name`.
+#[track_caller]
+fn service<'f>(file: &'f PipelineFile, name: &str) -> &'f Service {
+    file.named_programs().find(|(own, _)| own.as_str() == name).unwrap().1
 }
 
 #[track_caller]

@@ -139,9 +139,9 @@ services:
 
 #[test]
 fn key_that_cannot_be_read_is_asked_for_and_not_taken_from_its_path() {
-    let files =
-        "\n-- Gemfile\n-- config.ru\n-- config/application.rb\nRails.application.credentials";
-    assert!(!shown(files).contains("--file"));
+    let files = "\n-- Gemfile\n-- config.ru\n-- config/credentials.yml.enc\n\
+         -- config/application.rb\nRails.application.credentials";
+    assert!(shown(files).contains("rails_master_key") && !shown(files).contains("--file"));
     assert!(shown(&format!("{files}\n-- config/master.key (ignored)")).contains("--file"));
 }
 

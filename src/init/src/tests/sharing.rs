@@ -1,6 +1,6 @@
 //! Tests which services with data start beside their old instances.
 
-use swell_pipeline_file::{PipelineFile, Service, Start};
+use swell_pipeline_file::Start;
 
 use super::*;
 
@@ -22,10 +22,6 @@ notes = sqlite3.connect("var/notes.db")
 -- requirements.txt
 flask
 "#;
-
-fn service<'f>(file: &'f PipelineFile, name: &str) -> &'f Service {
-    file.service.iter().find(|(own, _)| own.as_str() == name).unwrap().1
-}
 
 /// The file for `files`, after checking that its service `web` keeps data.
 #[track_caller]

@@ -89,7 +89,6 @@ fn without_sources(
 ) -> Checked<Copy> {
     let destination = path(&transfer.destination, expander)?;
     let names_directory = matches!(destination.rsplit('/').next(), Some("" | "." | ".."));
-    let has_several_sources = transfer.sources.len() + transfer.heredocs.len() > 1;
     let parents = flags.switch("parents")?.unwrap_or(false);
     let exclude = flags.values("exclude")?.into_iter().map(|word| expander.word(word));
     let exclude = exclude.collect::<Checked<Vec<_>>>()?;
@@ -99,7 +98,7 @@ fn without_sources(
         sources: Vec::new(),
         files: Vec::new(),
         destination: scope.absolute(&destination),
-        into_directory: names_directory || has_several_sources || parents,
+        into_directory: names_directory || parents,
         chown: flag("chown", flags, expander)?,
         chmod: flag("chmod", flags, expander)?.as_deref().map(Chmod::parse).transpose()?,
         link: flags.switch("link")?.unwrap_or(false),

@@ -9,7 +9,7 @@ use crate::{
     error::{Error, quoted},
     instruction::{Instruction, Kind},
     lines,
-    plan::{Action, Base, Mount, Options, Plan, Stage},
+    plan::{Action, Base, Mount, Options, Plan, Stage, variables_named_in},
     planner::{self, Document, Findings, Section},
 };
 
@@ -49,7 +49,9 @@ impl Dockerfile {
     pub fn parse(text: &str) -> Result<Self, Error> {
         let text = lines::checked_text(text)?;
         let escape = lines::read_directives(text)?;
-        let mut document = Document { escape, global_args: Vec::new(), sections: Vec::new() };
+        let variables = variables_named_in(text);
+        let mut document =
+            Document { escape, variables, global_args: Vec::new(), sections: Vec::new() };
         for line in lines::read(text, escape)? {
             append(&mut document, Instruction::parse(&line, escape)?)?;
         }

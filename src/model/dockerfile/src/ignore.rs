@@ -65,6 +65,12 @@ impl Ignore {
         Ok(Self { rules })
     }
 
+    /// Also leaves out git's own files, at any depth and whatever the exceptions say.
+    pub fn without_git(mut self) -> Self {
+        self.rules.push(Rule { pattern: Pattern::of_paths("**/.git", true), is_exception: false });
+        self
+    }
+
     /// Whether to leave out `path`, which is relative and clean. A pattern that matches a
     /// directory matches everything in it.
     pub fn excludes(&self, path: &str) -> bool {

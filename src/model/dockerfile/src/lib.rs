@@ -33,6 +33,6 @@ pub use ignore::{Ignore, ignore_file_names};
 pub use lines::TEXT_BYTES_MAX;
 pub use pattern::{has_wildcard, matches_name, matches_path};
 pub use plan::{
-    Action, Base, Copy, Download, InlineFile, Mount, Network, Options, Plan, Run, SCRIPT_PATH,
-    Source, Stage, Step, Workdir,
+    Action, BUILD_VARIABLES, Base, Copy, Download, InlineFile, Mount, Network, Options, Plan, Run,
+    SCRIPT_PATH, Source, Stage, Step, Workdir, variables_named_in,
 };

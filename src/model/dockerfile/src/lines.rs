@@ -139,7 +139,9 @@ fn check_frontend(image: &str) -> Checked<()> {
 
 /// The instructions of `text`, in their order.
 pub(crate) fn read(text: &str, escape: char) -> Result<Vec<Line>, Error> {
-    let mut reader = Reader { rest: text.split_inclusive('\n'), number: 0, escape };
+    let rest = text.split_inclusive('\n');
+    let has_windows_breaks = rest.clone().next().is_some_and(|first| first.ends_with("\r\n"));
+    let mut reader = Reader { rest, number: 0, escape, has_windows_breaks };
     let mut lines = Vec::new();
     while let Some(first) = reader.next_with_content() {
         let number = reader.number;
@@ -160,6 +162,7 @@ struct Reader<'a> {
     /// The number of the line that was read last.
     number: u32,
     escape: char,
+    has_windows_breaks: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -198,6 +201,10 @@ impl<'a> Reader<'a> {
     fn fill(&mut self, heredoc: &mut Heredoc) -> Checked<()> {
         while let Some(line) = self.next_line() {
             if heredoc.without_indent(line).trim_end_matches(['\r', '\n']) == heredoc.delimiter {
+                // An editor on Windows has saved the file. To a shell, each `\r` would be a letter.
+                if self.has_windows_breaks {
+                    heredoc.body = heredoc.body.replace("\r\n", "\n");
+                }
                 return Ok(());
             }
             heredoc.body.push_str(line);

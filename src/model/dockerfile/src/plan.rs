@@ -13,6 +13,23 @@ use crate::{chmod::Chmod, config::Config};
 /// Where a command finds [`Run::script`].
 pub const SCRIPT_PATH: &str = "/dev/pipes/script";
 
+/// The variables of a build that a Dockerfile gets by declaring them with `ARG`.
+pub const BUILD_VARIABLES: [&str; 6] = [
+    "SOURCE_DATE_EPOCH",
+    "SWELL_BRANCH",
+    "SWELL_BUILD",
+    "SWELL_COMMIT",
+    "SWELL_PIPELINE",
+    "SWELL_REF",
+];
+
+/// Those of [`BUILD_VARIABLES`] that the Dockerfile `text` can get. They have to appear in the text
+/// itself, and not only in an `ONBUILD` of a base image. So the text alone tells whether another
+/// commit with the same files gives the same image.
+pub fn variables_named_in(text: &str) -> Vec<&'static str> {
+    BUILD_VARIABLES.into_iter().filter(|name| text.contains(name)).collect()
+}
+
 /// What a build chooses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
@@ -20,6 +37,8 @@ pub struct Options {
     pub target: Option<String>,
     /// The values of `ARG`.
     pub args: BTreeMap<String, String>,
+    /// The values of [`BUILD_VARIABLES`], for an `ARG` that `args` gives none.
+    pub variables: BTreeMap<String, String>,
     /// The OCI name of the runner's CPU architecture, such as `amd64`. If it is empty, every
     /// `FROM --platform` is accepted, and `TARGETARCH` is `amd64`.
     pub architecture: String,

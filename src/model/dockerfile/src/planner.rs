@@ -33,6 +33,8 @@ const PROXY_ARGS: [&str; 5] = ["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PRO
 #[derive(Debug, Clone)]
 pub(crate) struct Document {
     pub escape: char,
+    /// The variables of the build that the file can get.
+    pub variables: Vec<&'static str>,
     /// The instructions before the first `FROM`.
     pub global_args: Vec<Instruction>,
     /// Never empty.
@@ -170,7 +172,9 @@ impl Planner<'_> {
     fn declare(&mut self, args: &[(String, Option<String>)], scope: &mut Scope) -> Checked<()> {
         for (name, default) in args {
             self.found.declared_args.insert(name.clone());
-            let value = match (self.options.args.get(name), default) {
+            let is_of_build = self.document.variables.contains(&name.as_str());
+            let of_build = if is_of_build { self.options.variables.get(name) } else { None };
+            let value = match (self.options.args.get(name).or(of_build), default) {
                 (Some(given), _) => Some(given.clone()),
                 (None, Some(word)) => {
                     Some(scope.expander(self.document.escape, self.budget).word(word)?)
@@ -180,7 +184,7 @@ impl Planner<'_> {
             if let Some(value) = value {
                 self.budget.spend(value.len())?;
                 scope.set_variable(name, &value)?;
-            } else if !scope.variables.contains_key(name) && !is_proxy_arg(name) {
+            } else if !scope.variables.contains_key(name) && !is_proxy_arg(name) && !is_of_build {
                 self.found.unset_args.insert(name.clone());
             }
         }

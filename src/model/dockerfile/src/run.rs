@@ -172,13 +172,21 @@ impl MountOptions {
         if !directory.is_empty() {
             id = format!("{id}/{directory}");
         }
+        // As in BuildKit, each owner and mode has its own cache, whose files that owner can change.
+        let has_owner = ["mode", "uid", "gid"].iter().any(|name| self.0.contains_key(*name));
+        let mode = self.mode()?.unwrap_or(0o755);
+        let uid = self.number("uid")?.unwrap_or(0);
+        let gid = self.number("gid")?.unwrap_or(0);
+        if has_owner {
+            id = format!("{id} ({uid}:{gid}, {mode:o})");
+        }
         Ok(Mount::Cache {
             id,
             target,
             read_only: self.is_writable()? == Some(false),
-            mode: self.mode()?.unwrap_or(0o755),
-            uid: self.number("uid")?.unwrap_or(0),
-            gid: self.number("gid")?.unwrap_or(0),
+            mode,
+            uid,
+            gid,
         })
     }
 

@@ -15,7 +15,7 @@ use crate::{Action, Config, Dockerfile, Error, Options, Plan};
 
 fn options(args: &[(&str, &str)]) -> Options {
     let args = args.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Options { target: None, args: args.collect(), architecture: "amd64".to_owned() }
+    Options { args: args.collect(), architecture: "amd64".to_owned(), ..Options::default() }
 }
 
 fn name(text: &str) -> ImageName {

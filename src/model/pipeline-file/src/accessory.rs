@@ -9,7 +9,7 @@ use swell_values::{
     units::{Amount, BasisPoints, Millis},
 };
 
-use crate::{Deploy, PipelineFile, Strategy, Task};
+use crate::{Deploy, PipelineFile, Strategy, Task, interpolate::name_subject};
 
 impl PipelineFile {
     /// The file by which the accessory `name` is deployed to `environment`. It has the accessory
@@ -17,6 +17,14 @@ impl PipelineFile {
     pub fn of_accessory(&self, name: &ServiceName, environment: &EnvironmentName) -> Option<Self> {
         let mut service = self.accessory.get(name)?.clone();
         service.instances = Some(1);
+        // The application's build has made the image, and this file builds nothing.
+        service.build = None;
+        // This file lacks the services, so it must name the one whose address is meant.
+        if let Some(front) = self.public_services().next() {
+            for text in service.texts_mut() {
+                *text = name_subject(text, front);
+            }
+        }
 
         let mut task = self.task.clone();
         task.retain(|_, task| task.service.as_ref() == Some(name));
@@ -55,10 +63,14 @@ impl PipelineFile {
 
         let own = json!(self.service.values().next());
         let theirs = json!(other.service.values().next());
+        let is_same_image = own["pinned"]["digest"] == theirs["pinned"]["digest"];
+        let has_files = !own["files"].is_null() || !theirs["files"].is_null();
         for (key, _) in own.as_object().into_iter().chain(theirs.as_object()).flatten() {
-            if own[key] != theirs[key] {
-                changed.insert(written_key(key).to_owned());
+            if own[key] == theirs[key] {
+                continue;
             }
+            let is_of_files = key == "pinned" && is_same_image && has_files;
+            changed.insert(if is_of_files { "files" } else { written_key(key) }.to_owned());
         }
 
         for name in self.task.keys().chain(other.task.keys()) {

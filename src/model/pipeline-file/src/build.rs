@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use swell_values::{
-    ids::PortName,
+    ids::{PortName, ServiceName},
     image::ImageName,
     units::{ByteSize, Millis},
 };
 
 use crate::{
-    BuiltImage, DESTINATIONS_MAX, Destination, Thousandths, dockerfile,
+    BuiltImage, DESTINATIONS_MAX, Destination, ImageBuild, Thousandths, dockerfile,
     paths::glob,
     quantities::exact_size,
     read::{Section, Value},
@@ -25,6 +25,8 @@ pub(super) const SECRETS_MAX: usize = 64;
 pub(super) const ENV_MAX: usize = 256;
 /// Maximum number of entries in one list of paths.
 pub(super) const PATHS_MAX: usize = 256;
+/// Maximum number of accessories in a pipeline file.
+pub(super) const ACCESSORIES_MAX: usize = 16;
 /// Maximum build timeout: one week.
 const TIMEOUT_MAX: Millis = Millis::from_secs(7 * 24 * 3600);
 
@@ -39,8 +41,8 @@ pub struct Build {
     #[schemars(with = "String")]
     pub run: Option<String>,
     /// Path of a Dockerfile in the repository. The build phase then builds an image, which the
-    /// services without `image` run. It excludes `run`, `image`, `env`, `[[cache]]` and
-    /// `[package]`, and makes "packages" the default of `network`.
+    /// services without `image` or `build` run. A Dockerfile, here or in a service, excludes `run`,
+    /// `image`, `env`, `[[cache]]` and `[package]`, and makes "packages" the default of `network`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub dockerfile: Option<String>,
@@ -52,13 +54,17 @@ pub struct Build {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub target: Option<String>,
-    /// Values for the Dockerfile's `ARG` instructions.
+    /// Values for the Dockerfile's `ARG` instructions. `${commit}` is expanded.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub args: BTreeMap<String, String>,
     /// The image that `dockerfile` gave for a release. A pipeline file cannot set this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub pinned: Option<BuiltImage>,
+    /// The release's other [products](crate::Product). A pipeline file cannot set this field.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(skip)]
+    pub pinned_others: BTreeMap<String, BuiltImage>,
     /// Environment variables that are set in every phase.
     pub env: BTreeMap<String, String>,
     /// Number of CPUs that each phase may use, such as 2.0 (0.1 to 1024).
@@ -96,6 +102,7 @@ impl Default for Build {
             target: None,
             args: BTreeMap::new(),
             pinned: None,
+            pinned_others: BTreeMap::new(),
             env: BTreeMap::new(),
             cpu: Thousandths::whole(1),
             memory: ByteSize(2 << 30),
@@ -109,13 +116,26 @@ impl Default for Build {
 }
 
 impl Build {
-    pub(super) fn read(value: Value<'_>) -> Option<Self> {
+    /// The image that the section itself builds.
+    pub fn image_build(&self) -> Option<ImageBuild> {
+        Some(ImageBuild {
+            dockerfile: self.dockerfile.clone()?,
+            context: self.context.clone(),
+            target: self.target.clone(),
+            args: self.args.clone(),
+        })
+    }
+
+    /// The defaults of a file that builds Dockerfiles, or of one that does not.
+    pub(super) fn default_if(builds_images: bool) -> Self {
+        let network = if builds_images { Network::Packages(Vec::new()) } else { Network::None };
+        Self { network, ..Self::default() }
+    }
+
+    pub(super) fn read(value: Value<'_>, services_are_built: bool) -> Option<Self> {
         let section = value.section()?;
-        let mut default = Self::default();
-        if section.get("dockerfile").is_some() {
-            default.network = Network::Packages(Vec::new());
-        }
-        dockerfile::report_unused_build_keys(&section);
+        let default = Self::default_if(services_are_built || section.get("dockerfile").is_some());
+        dockerfile::report_unused_build_keys(&section, services_are_built);
 
         let build = Self {
             image: section.or("image", default.image, |value| {
@@ -128,6 +148,7 @@ impl Build {
             target: section.opt("target", |value| value.text(r#""production""#)),
             args: section.or("args", default.args, dockerfile::read_args),
             pinned: None,
+            pinned_others: BTreeMap::new(),
             env: read_env(&section),
             cpu: section.or("cpu", default.cpu, |value| {
                 value.decimal(Thousandths(100), Thousandths::whole(1024))
@@ -338,6 +359,16 @@ pub struct Test {
     /// Names of the secrets that this phase gets, as read-only files under /run/secrets.
     #[serde(default)]
     pub secrets: Vec<String>,
+    /// The service in whose built image the script runs. Default: the image of `build.dockerfile`,
+    /// or else the only built image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub service: Option<ServiceName>,
+    /// Accessories that start empty beside this phase, such as `["db"]`. The script reaches them by
+    /// name. Each of their secrets has a throwaway value, and never that of an environment.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub accessories: Vec<ServiceName>,
 }
 
 impl Test {
@@ -349,6 +380,11 @@ impl Test {
                 .or("reports", Vec::new(), |value| read_relative_paths(&value, r#"["out/*.xml"]"#)),
             env: read_env(&section),
             secrets: read_secret_names(&section),
+            service: section.opt("service", |value| value.parsed(r#""api""#)),
+            accessories: section.or("accessories", Vec::new(), |value| {
+                let items = value.items(r#"a list of names such as ["db"]"#, ACCESSORIES_MAX)?;
+                items.iter().map(|item| item.parsed(r#""db""#)).collect()
+            }),
         };
         section.finish();
         Some(test)

@@ -10,7 +10,8 @@ use swell_values::{
 };
 
 use crate::{
-    Deploy, Diagnostic, Oversize, PipelineFile, Port, Probe, Service, Start, Strategy, Variable,
+    Deploy, Diagnostic, MAIN_IMAGE, Oversize, PRODUCTS_MAX, PipelineFile, Port, Probe, Service,
+    Start, Strategy, Variable,
     read::{DIAGNOSTICS_MAX, nearest},
     variables,
 };
@@ -32,7 +33,8 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
         checker.accessory(name, accessory);
     }
     checker.fixed_ports();
-    checker.built_image();
+    checker.built_images();
+    checker.test();
     checker.size();
     for (name, task) in &file.task {
         let path = format!("task.{name}");
@@ -104,7 +106,8 @@ impl Checker<'_> {
 
     /// Whether `service` runs in an image. None means a task that has no service.
     fn has_image(&self, service: Option<&Service>) -> bool {
-        self.file.build.dockerfile.is_some() || service.is_some_and(|one| one.image.is_some())
+        let has_own = |one: &Service| one.image.is_some() || one.build.is_some();
+        self.file.build.dockerfile.is_some() || service.is_some_and(has_own)
     }
 
     /// Reports a file whose release would be too large to send to a target.
@@ -117,13 +120,84 @@ impl Checker<'_> {
         self.add(&path, "too_large", oversize.to_string(), Some(Oversize::HINT.to_owned()));
     }
 
-    /// Reports a Dockerfile whose image nothing would run.
-    fn built_image(&mut self) {
+    /// Reports a Dockerfile whose image nothing would run, and too many Dockerfiles.
+    fn built_images(&mut self) {
         let file = self.file;
-        let is_unused = !file.service.is_empty() && file.programs().all(|one| one.image.is_some());
-        if file.build.dockerfile.is_some() && is_unused {
-            let message = "no service runs the built image, because each names its own `image`";
-            self.contradiction("build.dockerfile", message, "remove `image` from a service");
+        let is_run = file.programs().any(|one| file.image_of(one) == Some(MAIN_IMAGE));
+        if file.build.dockerfile.is_some() && !file.service.is_empty() && !is_run {
+            let message = "no service runs the built image, because each names its own";
+            let help = "remove `image` or `build` from a service";
+            self.contradiction("build.dockerfile", message, help);
+        }
+
+        let count = file.products().len();
+        if count > PRODUCTS_MAX {
+            let message = format!(
+                "the file has {count} built images and tables of `files`, at most {PRODUCTS_MAX} \
+                 are possible"
+            );
+            let help = "let services share an image, or split the pipeline".to_owned();
+            self.add("service", "too_many", message, Some(help));
+        }
+    }
+
+    /// Checks the image and the accessories of `[test]`.
+    fn test(&mut self) {
+        let file = self.file;
+        let Some(test) = &file.test else { return };
+        if let Some(name) = &test.service {
+            self.known_service("test.service", Some(name));
+            if file.service.contains_key(name) && file.image_of_tests().is_none() {
+                let message = format!("`{name}` runs no built image");
+                self.contradiction("test.service", message, "remove `service`");
+            }
+        } else if file.builds_images() && file.image_of_tests().is_none() {
+            let message = "the file builds several images, and `test` does not say where it runs";
+            let help = Some("add `service = \"NAME\"`".to_owned());
+            self.add("test", "missing_key", message, help);
+        }
+
+        for name in &test.accessories {
+            let help = match file.accessory.get(name) {
+                None => format!("add a section `[accessory.{name}]`"),
+                Some(accessory) if self.has_image(Some(accessory)) => continue,
+                Some(_) => format!("add `image` to `[accessory.{name}]`"),
+            };
+            let message = format!("there is no accessory `{name}` with an image");
+            self.add("test.accessories", "undefined", message, Some(help));
+        }
+    }
+
+    /// Checks the keys that need an image, or that give one.
+    fn image(&mut self, path: &str, service: &Service) {
+        if service.image.is_some() && service.build.is_some() {
+            let message = format!("`{path}` has both `image` and `build`");
+            self.contradiction(&format!("{path}.build"), message, "remove one of the two");
+        }
+        if self.has_image(Some(service)) {
+            return;
+        }
+        if self.file.builds_images() {
+            let message = format!("`{path}` has no image, and this file packages no files");
+            self.add(path, "missing_key", message, Some("add `build` or `image`".to_owned()));
+        } else if !service.mounted_files.is_empty() {
+            let message = "`files` are mounted into an image, but there is no image";
+            let help = "package the files, and read them from the working directory";
+            self.contradiction(&format!("{path}.files"), message, help);
+        }
+    }
+
+    fn published_ports(&mut self, path: &str, service: &Service) {
+        if service.publish.is_empty() {
+            return;
+        }
+        let path = format!("{path}.publish");
+        if !service.is_private() {
+            let message = "a service on the host's network listens on the target's ports itself";
+            self.contradiction(&path, message, "write the numbers in `ports`");
+        } else if service.start == Start::Beside {
+            let message = "a published port leads to one instance, so the service starts in place";
+            self.contradiction(&path, message, "remove `start`");
         }
     }
 
@@ -170,6 +244,9 @@ impl Checker<'_> {
                 help,
             );
         }
+
+        self.image(path, service);
+        self.published_ports(path, service);
 
         if !service.proxy.is_default() && service.traffic_port().is_none() {
             let message = format!("`{path}.proxy` has no effect without a port for requests");
@@ -268,12 +345,17 @@ impl Checker<'_> {
 
     /// Reports services with the same fixed port.
     fn fixed_ports(&mut self) {
-        let mut taken: BTreeMap<u16, String> = BTreeMap::new();
+        let mut taken: BTreeMap<(u16, &str), String> = BTreeMap::new();
         let file = self.file;
-        for (service_name, service) in &file.service {
-            for (port_name, number) in service.fixed_ports() {
-                let path = format!("service.{service_name}.ports.{port_name}");
-                if let Some(other) = taken.insert(number, path.clone()) {
+        for (name, service) in file.named_programs() {
+            let kind = if file.service.contains_key(name) { "service" } else { "accessory" };
+            let fixed = service.fixed_ports();
+            let fixed = fixed.map(|(port, number)| (format!("ports.{port}"), number, "tcp"));
+            let published = service.publish.iter();
+            let published = published.map(|it| ("publish".to_owned(), it.outer, it.protocol()));
+            for (key, number, protocol) in fixed.chain(published) {
+                let path = format!("{kind}.{name}.{key}");
+                if let Some(other) = taken.insert((number, protocol), path.clone()) {
                     let help = Some("give it another number, or \"auto\"".to_owned());
                     self.add(
                         &path,
@@ -328,6 +410,9 @@ impl Checker<'_> {
             Err(error) => self.add(path, "bad_variable", error.to_string(), None),
             Ok(variables) => {
                 for variable in variables {
+                    if let Variable::Domain(Some(name)) | Variable::Url(Some(name)) = &variable {
+                        self.known_service(path, Some(name));
+                    }
                     let Variable::Port(port) = variable else { continue };
                     if !has_port(port.as_str()) {
                         let help =
@@ -517,6 +602,9 @@ impl Checker<'_> {
                     "has a fixed port",
                     format!("write `{port} = \"auto\"` in the `ports` of `[service.{name}]`"),
                 ),
+                None if !service.publish.is_empty() => {
+                    ("publishes a port", format!("remove `{key}`, or `publish`"))
+                }
                 None if !service.data.is_empty() => (
                     "has `data`, and starts in place",
                     format!(

@@ -1,4 +1,4 @@
-//! The keys of a service that name directories: `data`, `disposable` and `path`.
+//! The keys of a service that name directories: `data`, `files`, `disposable` and `path`.
 
 use std::{
     collections::BTreeMap,
@@ -55,23 +55,58 @@ impl Data {
     }
 
     fn mount(&mut self, item: &Value<'_>, folder: String, path: String) -> Option<()> {
-        let place = Path::new(".").join(&path);
-        let overlaps =
-            |other: &&str| place.starts_with(other) || Path::new(other).starts_with(&place);
-        let help = if !is_plain(&path) || !has_name(&path) || path.contains("${") {
-            "write a path such as \"./storage\" or \"/var/lib/app\", without `..` or variables"
-        } else if RESERVED.iter().any(overlaps) {
-            "choose a path outside /dev, /proc, /run/secrets and /sys"
-        } else if self.mounts.values().any(|other| Path::new(".").join(other) == place) {
-            "give each data directory a path of its own"
-        } else {
-            self.mounts.insert(folder, path);
-            return Some(());
-        };
-        let message = format!("a data directory cannot be mounted at `{path}`");
-        item.report("bad_value", message, Some(help.to_owned()));
-        None
+        check_mount_point(item, "a data directory", &path, &self.mounts)?;
+        self.mounts.insert(folder, path);
+        Some(())
     }
+}
+
+/// Reports why `what` cannot be mounted at `path`, beside the `others`.
+fn check_mount_point(
+    item: &Value<'_>,
+    what: &str,
+    path: &str,
+    others: &BTreeMap<String, String>,
+) -> Option<()> {
+    let place = Path::new(".").join(path);
+    let overlaps = |other: &&str| place.starts_with(other) || Path::new(other).starts_with(&place);
+    let help = if !is_plain(path) || !has_name(path) || path.contains("${") {
+        "write a path such as \"./storage\" or \"/var/lib/app\", without `..` or variables"
+    } else if RESERVED.iter().any(overlaps) {
+        "choose a path outside /dev, /proc, /run/secrets and /sys"
+    } else if others.values().any(|other| Path::new(".").join(other) == place) {
+        "give each one a path of its own"
+    } else {
+        return Some(());
+    };
+    let message = format!("{what} cannot be mounted at `{path}`");
+    item.report("bad_value", message, Some(help.to_owned()));
+    None
+}
+
+/// Reads the key `files`.
+pub(crate) fn read_mounted_files(value: Value<'_>) -> Option<BTreeMap<String, String>> {
+    let mut files = BTreeMap::new();
+    for (written, item) in value.entries::<String>(ENTRIES_MAX)? {
+        let parts = Vec::from_iter(written.split('/').filter(|part| !matches!(*part, "" | ".")));
+        let source = parts.join("/");
+        let help = if written.starts_with('/') || !is_plain(&source) || parts.contains(&".git") {
+            Some("name a file or directory below the repository's root")
+        } else if files.contains_key(&source) {
+            Some("mount each file once")
+        } else {
+            None
+        };
+        if let Some(help) = help {
+            item.report("bad_value", format!("`{written}` cannot be mounted"), Some(help.into()));
+            return None;
+        }
+
+        let path = item.text(r#""/etc/nginx/nginx.conf""#)?;
+        check_mount_point(&item, "a file", &path, &files)?;
+        files.insert(source, path);
+    }
+    Some(files)
 }
 
 /// Reads the key `disposable`.

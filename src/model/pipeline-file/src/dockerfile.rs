@@ -1,8 +1,9 @@
-//! The keys of `[build]` that build an image from a Dockerfile, and what they exclude. The
-//! Dockerfile itself is read elsewhere.
+//! The keys of `[build]` and of a service that build an image from a Dockerfile, and what they
+//! exclude. The Dockerfile itself is read elsewhere.
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use swell_values::{
     digest::Digest,
@@ -16,6 +17,57 @@ const ARGS_MAX: usize = 256;
 
 /// The default of `context`: the repository's root.
 pub(super) const ROOT: &str = ".";
+
+/// How a service's own image is built. `[build]` gives the limits, the network and the secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(deny_unknown_fields)]
+pub struct ImageBuild {
+    /// Path of the Dockerfile in the repository. Default: `Dockerfile` in `context`.
+    pub dockerfile: String,
+    /// The directory of the repository from which the Dockerfile copies files. Default: the
+    /// repository's root.
+    pub context: String,
+    /// The stage of the Dockerfile to build. Default: the last one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub target: Option<String>,
+    /// Values for the Dockerfile's `ARG` instructions. `${commit}` is expanded.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub args: BTreeMap<String, String>,
+}
+
+impl Default for ImageBuild {
+    fn default() -> Self {
+        Self::of_directory(ROOT.to_owned())
+    }
+}
+
+impl ImageBuild {
+    fn of_directory(context: String) -> Self {
+        let dockerfile =
+            if is_root(&context) { "Dockerfile".into() } else { format!("{context}/Dockerfile") };
+        Self { dockerfile, context, target: None, args: BTreeMap::new() }
+    }
+
+    /// Reads a service's key `build`: a table, or only the context.
+    pub(super) fn read(value: Value<'_>) -> Option<Self> {
+        if !value.is_table() {
+            return read_path(&value, r#""api""#).map(Self::of_directory);
+        }
+        let section = value.section()?;
+        let context = section.or("context", ROOT.into(), |value| read_path(&value, r#""api""#));
+        let default = Self::of_directory(context);
+        let build = Self {
+            dockerfile: section.or("dockerfile", default.dockerfile, read_file_path),
+            context: default.context,
+            target: section.opt("target", |value| value.text(r#""production""#)),
+            args: section.or("args", default.args, read_args),
+        };
+        section.finish();
+        Some(build)
+    }
+}
 
 /// The image that a build made from its Dockerfile, as the servers have verified it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,12 +111,15 @@ pub(super) fn read_args(value: Value<'_>) -> Option<BTreeMap<String, String>> {
     Some(entries.into_iter().filter_map(|(name, value)| Some((name, value.any_text()?))).collect())
 }
 
-/// Reports the keys of `[build]` that would have no effect, with or without `dockerfile`.
-pub(super) fn report_unused_build_keys(build: &Section<'_>) {
-    if build.get("dockerfile").is_some() {
+/// Reports the keys of `[build]` that would have no effect, with or without Dockerfiles.
+pub(super) fn report_unused_build_keys(build: &Section<'_>, services_are_built: bool) {
+    let has_dockerfile = build.get("dockerfile").is_some();
+    if has_dockerfile || services_are_built {
         report_excluded(build, "run", "move the script into a RUN instruction");
         report_excluded(build, "image", "name the image in the Dockerfile's FROM");
         report_excluded(build, "env", "pass values to the Dockerfile's ARG with `args`");
+    }
+    if has_dockerfile {
         return;
     }
     for value in ["context", "target", "args"].into_iter().filter_map(|key| build.get(key)) {
@@ -74,7 +129,7 @@ pub(super) fn report_unused_build_keys(build: &Section<'_>) {
     }
 }
 
-/// Reports the sections that have no effect in a file with `dockerfile`.
+/// Reports the sections that have no effect in a file that builds a Dockerfile.
 pub(super) fn report_unused_sections(root: &Section<'_>) {
     report_excluded(root, "package", "remove it; the image is what gets deployed");
     report_excluded(root, "cache", "remove it; layers and `RUN --mount=type=cache` are cached");
@@ -82,7 +137,7 @@ pub(super) fn report_unused_sections(root: &Section<'_>) {
 
 fn report_excluded(section: &Section<'_>, key: &str, help: &str) {
     if let Some(value) = section.get(key) {
-        let message = format!("`{}` cannot be combined with `build.dockerfile`", value.path);
+        let message = format!("`{}` cannot be combined with a Dockerfile", value.path);
         value.report("contradiction", message, Some(help.to_owned()));
     }
 }

@@ -13,8 +13,9 @@ use swell_values::{
 use crate::{
     Build, Cache, Deploy, EnvironmentSettings, Gate, ImageSetting, Package, PathFilter, Service,
     ServiceNetwork, Start, Task, Test, Variable,
-    build::PATHS_MAX,
-    dockerfile,
+    build::{ACCESSORIES_MAX, PATHS_MAX},
+    dockerfile, image_ports,
+    interpolate::names_address,
     paths::{read_dependencies, read_globs},
     read::{Marks, Section, Value},
     variables,
@@ -24,8 +25,6 @@ use crate::{
 pub const FILE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of services in a pipeline file.
 const SERVICES_MAX: usize = 64;
-/// Maximum number of accessories in a pipeline file.
-const ACCESSORIES_MAX: usize = 16;
 /// Maximum number of tasks in a pipeline file.
 const TASKS_MAX: usize = 64;
 /// Maximum number of environments in a pipeline file.
@@ -91,11 +90,8 @@ impl PipelineFile {
             Some(items.into_iter().filter_map(Cache::read).collect())
         };
 
-        let build = root.or("build", Build::default(), Build::read);
-        let has_built_image = build.dockerfile.is_some();
-        if has_built_image {
-            dockerfile::report_unused_sections(root);
-        }
+        let own_build = root.get("build").filter(Value::is_table).and_then(|it| it.section());
+        let has_built_image = own_build.is_some_and(|build| build.get("dockerfile").is_some());
 
         // Only a private network has the names of accessories.
         let accessory: BTreeMap<ServiceName, Service> =
@@ -103,6 +99,19 @@ impl PipelineFile {
                 Service::read_accessory(value, has_built_image)
             });
         let network = (!accessory.is_empty()).then_some(ServiceNetwork::Private);
+        let mut service: BTreeMap<ServiceName, Service> =
+            read_all(root, "service", SERVICES_MAX, |value| {
+                Service::read(value, network, has_built_image)
+            });
+
+        image_ports::spare_workers(&mut service);
+
+        let are_built = service.values().chain(accessory.values()).any(|one| one.build.is_some());
+        let build =
+            root.or("build", Build::default_if(are_built), |value| Build::read(value, are_built));
+        if has_built_image || are_built {
+            dockerfile::report_unused_sections(root);
+        }
 
         let file = Self {
             paths: root.or("paths", Vec::new(), |value| read_globs(&value, PATHS_MAX)),
@@ -115,9 +124,7 @@ impl PipelineFile {
             cache: root.or("cache", Vec::new(), caches),
             test: root.opt("test", Test::read),
             package: root.opt("package", Package::read),
-            service: read_all(root, "service", SERVICES_MAX, |value| {
-                Service::read(value, network, has_built_image)
-            }),
+            service,
             accessory,
             task: read_all(root, "task", TASKS_MAX, Task::read)
                 .into_iter()
@@ -190,6 +197,7 @@ impl PipelineFile {
             args: task.args.clone(),
             files: None,
             ports: BTreeMap::new(),
+            publish: Default::default(),
             health: Default::default(),
             proxy: Default::default(),
             instances: None,
@@ -213,7 +221,7 @@ impl PipelineFile {
     /// files or builds an image, or if every service has an image.
     pub fn can_be_built(&self) -> bool {
         self.package.is_some()
-            || self.build.dockerfile.is_some()
+            || self.builds_images()
             || self.programs().next().is_some()
                 && self.programs().all(|service| service.image.is_some())
     }
@@ -223,7 +231,28 @@ impl PipelineFile {
         self.service.values().chain(self.accessory.values())
     }
 
-    /// The layers of the services' images and of the built image. A layer that several share
+    /// The services, and then the accessories, each with its name.
+    pub fn named_programs(&self) -> impl Iterator<Item = (&ServiceName, &Service)> {
+        self.service.iter().chain(&self.accessory)
+    }
+
+    /// The services that users can reach. Those that are known to speak HTTP come first, and among
+    /// them `web`.
+    pub fn public_services(&self) -> impl Iterator<Item = &ServiceName> {
+        let is_public =
+            |service: &Service| service.traffic_port().is_some() && !service.proxy.internal;
+        let mut public = Vec::from_iter(self.service.iter().filter(|(_, one)| is_public(one)));
+        public.sort_by_key(|(name, service)| (!service.speaks_http(), name.as_str() != "web"));
+        public.into_iter().map(|(name, _)| name)
+    }
+
+    /// Whether instances in `environment` are told a public address, and so depend on it.
+    pub fn uses_address(&self, environment: &EnvironmentName) -> bool {
+        let shared = self.environment.get(environment).into_iter().flat_map(|it| it.env.values());
+        self.service.values().flat_map(Service::texts).chain(shared).any(|text| names_address(text))
+    }
+
+    /// The layers of the services' images and of the image of `[build]`. A layer that several share
     /// appears several times.
     pub fn layers(&self) -> impl Iterator<Item = &Layer> {
         self.service

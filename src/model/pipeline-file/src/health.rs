@@ -35,7 +35,7 @@ pub struct Health {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accept: Vec<u16>,
     /// The `Host` header that HTTP probes and gates send. It may contain `${service}`,
-    /// `${pipeline}` and `${environment}`. Default: `${service}.${pipeline}.${environment}`.
+    /// `${pipeline}` and `${environment}`. Default: the service's `${domain}`.
     #[schemars(with = "String")]
     pub host: Option<String>,
     /// A command to use as the probe. It must exit with status 0, and runs with the service's user,

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use swell_values::ids::PortName;
+use swell_values::ids::{PortName, ServiceName};
 
 use crate::read::nearest;
 
@@ -33,9 +33,15 @@ pub enum Variable {
     /// `${data}`: the deployment's directory on the target, which contains the relative `data`
     /// directories.
     Data,
+    /// `${commit}`: the full id of the release's commit.
+    Commit,
+    /// `${domain}` or `${domain.SERVICE}`: the host name under which users reach a service.
+    Domain(Option<ServiceName>),
+    /// `${url}` or `${url.SERVICE}`: the URL at which users reach a service, without a final slash.
+    Url(Option<ServiceName>),
 }
 
-const WORDS: [(&str, Variable); 10] = [
+const WORDS: [(&str, Variable); 13] = [
     ("pipeline", Variable::Pipeline),
     ("service", Variable::Service),
     ("release", Variable::Release),
@@ -46,12 +52,17 @@ const WORDS: [(&str, Variable); 10] = [
     ("zone", Variable::Zone),
     ("instance", Variable::Instance),
     ("data", Variable::Data),
+    ("commit", Variable::Commit),
+    ("domain", Variable::Domain(None)),
+    ("url", Variable::Url(None)),
 ];
 
 impl fmt::Display for Variable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Variable::Port(name) => write!(f, "port.{name}"),
+            Variable::Domain(Some(service)) => write!(f, "domain.{service}"),
+            Variable::Url(Some(service)) => write!(f, "url.{service}"),
             word => f.write_str(
                 WORDS.iter().find(|(_, variable)| variable == word).map_or("", |(text, _)| text),
             ),
@@ -80,6 +91,12 @@ pub enum InterpolationError {
 fn variable(name: &str) -> Result<Variable, InterpolationError> {
     if let Some(port) = name.strip_prefix("port.").and_then(|port| port.parse().ok()) {
         return Ok(Variable::Port(port));
+    }
+    if let Some(service) = name.strip_prefix("domain.").and_then(|service| service.parse().ok()) {
+        return Ok(Variable::Domain(Some(service)));
+    }
+    if let Some(service) = name.strip_prefix("url.").and_then(|service| service.parse().ok()) {
+        return Ok(Variable::Url(Some(service)));
     }
     if let Some((_, variable)) = WORDS.iter().find(|(word, _)| *word == name) {
         return Ok(variable.clone());
@@ -146,6 +163,53 @@ pub fn variables(text: &str) -> Result<Vec<Variable>, InterpolationError> {
         Err(error) => Some(Err(error)),
     };
     pieces(text).filter_map(only_variable).collect()
+}
+
+/// Whether `text` has `${url}` or `${domain}`, of any service.
+pub fn names_address(text: &str) -> bool {
+    pieces(text)
+        .any(|piece| matches!(piece, Ok(Piece::Variable(Variable::Url(_) | Variable::Domain(_)))))
+}
+
+/// The most bytes that the servers add to `text` when they fill in what only they know.
+pub(super) fn growth_max(text: &str) -> usize {
+    /// A URL has a scheme, a name of at most 253 bytes, and a port.
+    const VALUE_BYTES_MAX: usize = 300;
+    let is_of_servers = |piece: &Result<Piece<'_>, _>| {
+        matches!(
+            piece,
+            Ok(Piece::Variable(Variable::Url(_) | Variable::Domain(_) | Variable::Commit))
+        )
+    };
+    pieces(text).filter(is_of_servers).count() * VALUE_BYTES_MAX
+}
+
+/// Replaces the variables that `lookup` knows, and leaves a text for [`expand`].
+pub fn expand_some(text: &str, lookup: impl Fn(&Variable) -> Option<String>) -> String {
+    rewrite(text, |variable| lookup(variable).map(|value| escape(&value)))
+}
+
+/// Turns `${url}` and `${domain}` into those of `service`.
+pub(super) fn name_subject(text: &str, service: &ServiceName) -> String {
+    rewrite(text, |variable| match variable {
+        Variable::Url(None) | Variable::Domain(None) => Some(format!("${{{variable}.{service}}}")),
+        _ => None,
+    })
+}
+
+/// Writes each variable as `written` says, or else as it was. An invalid text stays as it is.
+fn rewrite(text: &str, written: impl Fn(&Variable) -> Option<String>) -> String {
+    let mut rewritten = String::with_capacity(text.len());
+    for piece in pieces(text) {
+        match piece {
+            Ok(Piece::Text(text)) => rewritten += &escape(text),
+            Ok(Piece::Variable(variable)) => {
+                rewritten += &written(&variable).unwrap_or_else(|| format!("${{{variable}}}"));
+            }
+            Err(_) => return text.to_owned(),
+        }
+    }
+    rewritten
 }
 
 /// The text that [`expand`] turns into exactly `value`.
@@ -239,6 +303,15 @@ mod tests {
         #[test]
         fn escaped_text_is_itself(text in any::<String>()) {
             prop_assert_eq!(expand(&escape(&text), lookup).unwrap(), text);
+        }
+
+        #[test]
+        fn expanding_in_two_steps_gives_the_same(text in r"(\$|\{|\}|a|\$\{url\}|\$\{zone\}){0,12}") {
+            let of_servers = |variable: &Variable| {
+                matches!(variable, Variable::Url(_)).then(|| "https://a/${zone}".to_owned())
+            };
+            let all = |variable: &Variable| of_servers(variable).or(Some("z".to_owned()));
+            prop_assert_eq!(expand(&expand_some(&text, of_servers), all), expand(&text, all));
         }
 
         #[test]

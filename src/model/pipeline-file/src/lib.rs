@@ -19,10 +19,14 @@ mod dockerfile;
 mod file;
 mod gates;
 mod health;
+mod image_ports;
 mod interpolate;
 mod parse;
 pub mod paths;
+mod ports;
+mod products;
 mod proxy;
+mod publish;
 mod quantities;
 mod read;
 mod schema;
@@ -43,18 +47,22 @@ pub use self::{
     deploy::{Deploy, Order, Rollback, Spread, Strategy, WAVES_MAX},
     destination::{DESTINATIONS_MAX, Destination, HOST_BYTES_MAX, is_host_name},
     diagnostic::{Diagnostic, render_all},
-    dockerfile::BuiltImage,
+    dockerfile::{BuiltImage, ImageBuild},
     file::{CACHES_MAX, FILE_BYTES_MAX, PipelineFile},
     gates::{Compare, Gate, GateCheck, OnFailure},
     health::{Health, Probe},
-    interpolate::{InterpolationError, Variable, expand, variables},
+    image_ports::AmbiguousPorts,
+    interpolate::{InterpolationError, Variable, expand, expand_some, names_address, variables},
     paths::PathFilter,
+    ports::Port,
+    products::{FILES_FOLDER, MAIN_IMAGE, PRODUCTS_MAX, Product},
     proxy::{AssetGlobs, Caller, ProxySettings},
+    publish::Published,
     quantities::Thousandths,
     schema::json_schema,
     service::{
-        INSTANCES_MAX, ImageSetting, Limits, Port, SecretUse, Service, ServiceNetwork, Signal,
-        Start, Stop,
+        INSTANCES_MAX, ImageSetting, Limits, SecretUse, Service, ServiceNetwork, Signal, Start,
+        Stop,
     },
     size::{Oversize, RELEASE_BYTES_MAX},
     static_files::StaticFiles,

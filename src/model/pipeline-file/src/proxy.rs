@@ -5,11 +5,15 @@ use std::{collections::BTreeSet, fmt, str::FromStr};
 use globset::GlobSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use swell_values::ids::{IdError, PipelineName, TeamName};
+use swell_values::{
+    ids::{IdError, PipelineName, TeamName},
+    units::Millis,
+};
 
 use crate::{
     paths::{glob, glob_set},
     read::Value,
+    written_forms,
 };
 
 /// Maximum number of globs in `assets`, and maximum length of each. Gateways match them against
@@ -48,6 +52,12 @@ pub struct ProxySettings {
     /// Whether gateways hide the service from the public, whatever domain leads to it. Default:
     /// true if the service has `callers`, otherwise false.
     pub internal: bool,
+    /// How long the gateway waits for the service to begin its response, or to go on with it, such
+    /// as "5m" (1s to 1d). A gateway grants at most its `response_timeout_max`. Default: the
+    /// gateway's `response_timeout`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "written_forms::DurationText")]
+    pub timeout: Option<Millis>,
 }
 
 impl Default for ProxySettings {
@@ -59,6 +69,7 @@ impl Default for ProxySettings {
             compression: false,
             callers: BTreeSet::new(),
             internal: false,
+            timeout: None,
         }
     }
 }
@@ -81,6 +92,7 @@ impl ProxySettings {
             compression: older.compression && newer.compression,
             callers: newer.callers,
             internal: older.internal || newer.internal,
+            timeout: older.timeout.max(newer.timeout),
         };
         releases.into_iter().cloned().reduce(merge).unwrap_or_default()
     }
@@ -106,6 +118,9 @@ impl ProxySettings {
             affinity: section.or("affinity", default.affinity, |value| value.boolean()),
             compression: section.or("compression", default.compression, |value| value.boolean()),
             internal: section.or("internal", !callers.is_empty(), |value| value.boolean()),
+            timeout: section.opt("timeout", |value| {
+                value.duration(Millis::from_secs(1), Millis::from_secs(24 * 3600))
+            }),
             callers,
         };
         section.finish();

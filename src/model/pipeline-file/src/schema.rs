@@ -9,7 +9,9 @@ use serde_json::Value;
 
 use crate::{
     Image, Network, PipelineFile, Port, SecretUse,
-    written_forms::{AmountText, DataDirectories, DurationText, Number, ShareText, SizeText},
+    written_forms::{
+        AmountText, DataDirectories, DirectoryOr, DurationText, Number, ShareText, SizeText,
+    },
 };
 
 /// The schema (JSON Schema 2020-12) of a pipeline file. Unknown keys are refused everywhere.
@@ -119,6 +121,19 @@ written_as! {
             }
         ]
     };
+}
+
+impl<T: JsonSchema> JsonSchema for DirectoryOr<T> {
+    fn schema_name() -> Cow<'static, str> {
+        format!("DirectoryOr{}", T::schema_name()).into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let directory = json_schema!({ "type": "string", "description": "The directory." });
+        let mut table = generator.subschema_for::<T>();
+        table.insert("description".into(), "The keys mean what they mean in `[build]`.".into());
+        json_schema!({ "anyOf": [directory, table] })
+    }
 }
 
 #[cfg(test)]

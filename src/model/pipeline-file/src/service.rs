@@ -1,7 +1,7 @@
 //! The section `[service.NAME]`, which defines a long-running process of a release.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -15,19 +15,19 @@ use swell_values::{
 };
 
 use crate::{
-    Health, Probe, ProxySettings, StaticFiles, Thousandths,
+    Health, ImageBuild, Port, Probe, ProxySettings, Published, StaticFiles, Thousandths,
     backup::Backup,
     build::{SECRETS_MAX, VariableName, read_env, read_secret_name},
     command::{read_args, read_command},
-    data::{Data, read_disposable, read_search_path},
+    data::{Data, read_disposable, read_mounted_files, read_search_path},
     health::JUDGED_MIN_HEALTHY,
+    ports::{is_exposed_name, read_ports},
+    publish,
     quantities::exact_size_if_any,
     read::Value,
     static_files, written_forms,
 };
 
-/// Maximum number of ports per service.
-const PORTS_MAX: usize = 32;
 /// Maximum number of labels in a service's `select`.
 const LABELS_MAX: usize = 32;
 
@@ -51,8 +51,17 @@ pub struct Service {
     /// file system. Default: the image of `build.dockerfile`, or else the target's own system.
     #[schemars(with = "String")]
     pub image: Option<ImageName>,
-    /// The image that `image` referred to when the release was created. A pipeline file cannot set
-    /// this field.
+    /// The service's own image, in place of `image`. Write a table, or only the directory that
+    /// holds the Dockerfile, such as "api".
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "written_forms::DirectoryOr<ImageBuild>")]
+    pub build: Option<ImageBuild>,
+    /// Files and directories of the commit, each with the path at which the image gets it
+    /// read-only, such as `{ "deploy/nginx.conf" = "/etc/nginx/nginx.conf" }`.
+    #[serde(rename = "files", skip_serializing_if = "BTreeMap::is_empty")]
+    pub mounted_files: BTreeMap<String, String>,
+    /// The image that `image` referred to when the release was created, with `files` as one more
+    /// layer. A pipeline file cannot set this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub pinned: Option<Arc<Image>>,
@@ -79,8 +88,19 @@ pub struct Service {
     pub network: ServiceNetwork,
     /// The ports that the service listens on, by name. On the host's network, a number is a fixed
     /// port of the target. On a private network, the target maps a port of its choice to it.
+    /// Default: the TCP ports that its image exposes.
     #[schemars(with = "BTreeMap<String, Port>")]
     pub ports: BTreeMap<PortName, Port>,
+    /// Whether the file leaves `ports` to the image. Always false in a release.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub awaits_image_ports: bool,
+    /// Ports of the target that lead straight to an instance on a private network, such as
+    /// `["2222:22", "5514/udp"]`. The target must grant them. Everyone who reaches the target can
+    /// connect.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub publish: BTreeSet<Published>,
     /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for a
     /// service with `data` or a fixed port, otherwise "beside". With "beside", the program must
     /// share its data directories, and a fixed port (SO_REUSEPORT).
@@ -137,6 +157,8 @@ impl Default for Service {
             command: Vec::new(),
             args: None,
             image: None,
+            build: None,
+            mounted_files: BTreeMap::new(),
             pinned: None,
             team: TeamName::default(),
             files: None,
@@ -144,6 +166,8 @@ impl Default for Service {
             instances: None,
             network: ServiceNetwork::Host,
             ports: BTreeMap::new(),
+            awaits_image_ports: false,
+            publish: BTreeSet::new(),
             start: Start::Beside,
             env: BTreeMap::new(),
             path: Vec::new(),
@@ -164,11 +188,11 @@ impl Default for Service {
 
 impl Service {
     /// The port on which the service takes traffic. This is the port named `http`, or else the
-    /// health probe's port, or else the service's only port.
+    /// health probe's port, or else the service's only port unless only its image declares that.
     pub fn traffic_port(&self) -> Option<&PortName> {
         let http = self.ports.keys().find(|port| port.as_str() == "http");
         let only = if self.ports.len() == 1 { self.ports.keys().next() } else { None };
-        http.or(self.health.port.as_ref()).or(only)
+        http.or(self.health.port.as_ref()).or(only.filter(|name| !is_exposed_name(name)))
     }
 
     /// Whether the service has an HTTP probe or a port named `http`.
@@ -258,9 +282,36 @@ impl Service {
         })
     }
 
+    /// The ports that no stranger may reach: those that only the image declares, and
+    /// all of an internal service.
+    pub fn hidden_ports(&self) -> impl Iterator<Item = &PortName> {
+        self.ports.keys().filter(|name| self.proxy.internal || is_exposed_name(name))
+    }
+
     /// Whether a port needs a certain number on the target.
     pub fn has_fixed_port(&self) -> bool {
-        self.fixed_ports().next().is_some()
+        self.fixed_ports().next().is_some() || !self.publish.is_empty()
+    }
+
+    /// The pinned image without the layer of the mounted files.
+    pub fn bare_image(&self) -> Option<Image> {
+        let mut image = Image::clone(self.pinned.as_ref()?);
+        if !self.mounted_files.is_empty() {
+            image.layers.pop();
+        }
+        Some(image)
+    }
+
+    /// All texts in which `${…}` is expanded.
+    pub fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let words = self.command.iter_mut().chain(self.args.iter_mut().flatten());
+        words.chain(&mut self.health.command).chain(self.env.values_mut())
+    }
+
+    /// The same, for reading.
+    pub fn texts(&self) -> impl Iterator<Item = &String> {
+        let words = self.command.iter().chain(self.args.iter().flatten());
+        words.chain(&self.health.command).chain(self.env.values())
     }
 
     /// Reads an accessory. The keys that it cannot have are checked later.
@@ -296,25 +347,24 @@ impl Service {
         let section = value.section()?;
         let image = section.opt("image", |value| value.parsed::<ImageName>(r#""python:3.13""#));
         let image = image.filter(|name| name.as_str() != "host");
-        let has_image = image.is_some() || has_built_image;
+        let build = section.opt("build", ImageBuild::read);
+        let has_image = image.is_some() || build.is_some() || has_built_image;
         let usual = if has_image { ServiceNetwork::Auto } else { ServiceNetwork::Host };
         let network = section
             .or("network", network.unwrap_or(usual), |value| value.word(&ServiceNetwork::WORDS));
 
         let select =
             section.opt("select", |value| value.entries::<String>(LABELS_MAX)).unwrap_or_default();
-        let ports =
-            section.opt("ports", |value| value.entries::<PortName>(PORTS_MAX)).unwrap_or_default();
-        let mut ports: BTreeMap<_, _> = ports
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, Port::read(&value)?)))
-            .collect();
+        let mut ports = section.or("ports", BTreeMap::new(), read_ports);
+        let awaits_image_ports = has_image && !network.is_host() && section.get("ports").is_none();
+        let publish = section.or("publish", BTreeSet::new(), publish::read);
         let files = section.opt("static", StaticFiles::read);
-        if files.is_some() && ports.is_empty() {
+        let health = section.or("health", Health::default(), Health::read);
+        if ports.is_empty() && (files.is_some() || awaits_image_ports && health.http.is_some()) {
             ports.extend("http".parse::<PortName>().ok().map(|name| (name, Port::Auto)));
         }
-        let is_fixed =
-            network.is_host() && ports.values().any(|port| matches!(port, Port::Fixed(_)));
+        let is_fixed = !publish.is_empty()
+            || network.is_host() && ports.values().any(|port| matches!(port, Port::Fixed(_)));
         let Data { folders: data, mounts } = section.or("data", Data::default(), Data::read);
         let start = if is_fixed || !data.is_empty() { Start::InPlace } else { Start::Beside };
         let starts = [("beside", Start::Beside), ("in-place", Start::InPlace)];
@@ -348,11 +398,13 @@ impl Service {
             disposable: section.or("disposable", Vec::new(), read_disposable),
             inherits: Vec::new(),
             limits: section.or("limits", Limits::default(), Limits::read),
-            health: section.or("health", Health::default(), Health::read),
+            health,
             stop: section
                 .or("stop", Stop { drain, ..Stop::default() }, |value| Stop::read(value, drain)),
             proxy: section.or("proxy", ProxySettings::default(), ProxySettings::read),
             image,
+            build,
+            mounted_files: section.or("files", BTreeMap::new(), read_mounted_files),
             network,
             pinned: None,
             team: TeamName::default(),
@@ -362,6 +414,8 @@ impl Service {
                 .collect(),
             instances,
             ports,
+            awaits_image_ports,
+            publish,
             files,
         };
 
@@ -423,55 +477,6 @@ impl ImageSetting {
             settings.push(Self::StopSignal);
         }
         settings
-    }
-}
-
-/// A port that a service listens on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "PortAsWritten", into = "PortAsWritten")]
-pub enum Port {
-    /// One of two ports that each target leases to the service, so that a new instance can start
-    /// beside the old one.
-    Auto,
-    /// A fixed port number, from 1 to 65535.
-    Fixed(u16),
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum PortAsWritten {
-    Number(u16),
-    Word(String),
-}
-
-impl TryFrom<PortAsWritten> for Port {
-    type Error = String;
-
-    fn try_from(written: PortAsWritten) -> Result<Self, String> {
-        match written {
-            PortAsWritten::Number(number) if number > 0 => Ok(Self::Fixed(number)),
-            PortAsWritten::Word(word) if word == "auto" => Ok(Self::Auto),
-            _ => Err("a port is \"auto\" or a number from 1 to 65535".to_owned()),
-        }
-    }
-}
-
-impl From<Port> for PortAsWritten {
-    fn from(port: Port) -> Self {
-        match port {
-            Port::Auto => Self::Word("auto".to_owned()),
-            Port::Fixed(number) => Self::Number(number),
-        }
-    }
-}
-
-impl Port {
-    fn read(value: &Value<'_>) -> Option<Self> {
-        if value.is_text() {
-            value.word(&[("auto", Self::Auto)])
-        } else {
-            value.integer(1, 65535).map(|number| Self::Fixed(number as u16))
-        }
     }
 }
 

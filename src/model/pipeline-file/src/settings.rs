@@ -16,9 +16,13 @@ use crate::{
 impl PipelineFile {
     /// Whether both files produce the same artifact from a given commit.
     pub fn builds_like(&self, other: &Self) -> bool {
-        let written = |file: &Self| Build { pinned: None, ..file.build.clone() };
-        (written(self), &self.cache, &self.test, &self.package)
-            == (written(other), &other.cache, &other.test, &other.package)
+        let written = |file: &Self| Build {
+            pinned: None,
+            pinned_others: BTreeMap::new(),
+            ..file.build.clone()
+        };
+        (written(self), self.products(), &self.cache, &self.test, &self.package)
+            == (written(other), other.products(), &other.cache, &other.test, &other.package)
     }
 
     /// Returns the file with these variables set in `[environment.NAME]`. Services get the values

@@ -9,7 +9,7 @@ use swell_values::{
     ids::EnvironmentName,
 };
 
-use crate::PipelineFile;
+use crate::{PipelineFile, Service, interpolate::growth_max};
 
 /// The most bytes that the services of a release may take in one environment. It is half of a
 /// session's frame, which leaves room for the ports and bindings that each target adds.
@@ -52,11 +52,15 @@ impl PipelineFile {
     }
 
     fn variables_bytes(&self, environment: &EnvironmentName) -> usize {
-        self.environment.get(environment).map_or(0, |settings| encoded::length(&settings.env))
+        let Some(settings) = self.environment.get(environment) else { return 0 };
+        let growth: usize = settings.env.values().map(|text| growth_max(text)).sum();
+        encoded::length(&settings.env) + growth
     }
 
     fn check_size_with(&self, variables_bytes: usize) -> Result<(), Oversize> {
-        let bytes = encoded::length(&self.service) + self.service.len() * variables_bytes;
+        let texts = self.service.values().flat_map(Service::texts);
+        let growth: usize = texts.map(|text| growth_max(text)).sum();
+        let bytes = encoded::length(&self.service) + growth + self.service.len() * variables_bytes;
         if bytes > RELEASE_BYTES_MAX && is_enforced(Check::ReleaseSize) {
             return Err(Oversize { bytes: bytes as u64 });
         }
@@ -86,6 +90,12 @@ mod tests {
         assert_eq!(found.path, "environment.dev.env");
         assert!(found.message.contains("have 44"), "{}", found.message);
         assert!(found.message.ends_with("the limit is 2097152"), "{}", found.message);
+    }
+
+    #[test]
+    fn address_counts_with_the_length_that_it_may_have() {
+        let text = format!("{}service.s0.env.A = '{}'", services(1), "${url}".repeat(10_000));
+        assert_eq!(PipelineFile::parse(&text).unwrap_err()[0].code, "too_large");
     }
 
     #[test]

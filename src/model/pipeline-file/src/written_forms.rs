@@ -12,3 +12,5 @@ pub(super) struct AmountText;
 pub(super) struct Number;
 /// A list of directories, or a table of directories and their paths.
 pub(super) struct DataDirectories;
+/// A table `T`, or only a directory as text.
+pub(super) struct DirectoryOr<T>(std::marker::PhantomData<T>);

@@ -17,6 +17,7 @@ const IMPOSSIBLE: [(RolloutState, RolloutState); 1] =
 pub const HAPPENINGS: &[&str] = &[
     "accessory applied",
     "accessory undeployed",
+    "address changed",
     "agent moved to another server",
     "agent restarted",
     "all servers away",

@@ -18,11 +18,15 @@ use crate::{
 };
 
 /// Maximum length of a line, in bytes of output. A longer line is split into several.
-pub const LOG_LINE_BYTES_MAX: usize = 8 << 10;
+pub const LOG_LINE_BYTES_MAX: usize = 128 << 10;
 
 /// A page is full once the weights of its lines add up to this many bytes: see
 /// [`ServiceLine::weight`].
 pub const LOG_PAGE_BYTES: usize = 32 << 10;
+
+/// The greatest weight of a page. It leaves room for a long last line, in which each byte of output
+/// may take three bytes.
+pub const LOG_PAGE_WEIGHT_MAX: usize = LOG_PAGE_BYTES + 3 * LOG_LINE_BYTES_MAX + 1024;
 
 /// Maximum number of gaps in a page.
 pub const LOG_GAPS_MAX: usize = 64;
@@ -90,16 +94,6 @@ impl LogSearch {
     pub fn matches(&self, line: &str) -> bool {
         self.0.is_match(&without_colors(line))
     }
-
-    /// The part of a long `line` around its first match, of about [`LOG_LINE_BYTES_MAX`] bytes.
-    pub fn around_match(&self, line: &str) -> String {
-        let line = without_colors(line);
-        let found = self.0.find(&line).map_or(0, |found| found.start());
-        let start = line.floor_char_boundary(found.saturating_sub(LOG_LINE_BYTES_MAX / 2));
-        let end = line.floor_char_boundary(start + LOG_LINE_BYTES_MAX);
-        let dots = |is_cut: bool| if is_cut { "…" } else { "" };
-        [dots(start > 0), &line[start..end], dots(end < line.len())].concat()
-    }
 }
 
 /// One step of reading the output of services. The agent reads until the page is full or its time
@@ -156,6 +150,9 @@ pub struct ServiceLine {
     pub stderr: bool,
     /// The line without its line break. Bytes that are not UTF-8 become replacement characters.
     pub text: String,
+    /// Whether this is only a part of a line, which the next one of its stream continues.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
 }
 
 impl ServiceLine {
@@ -176,7 +173,7 @@ pub enum LogGap {
     Unreadable { service: ServiceName },
     /// A line longer than [`LOG_LINE_BYTES_MAX`] was split into several.
     SplitLine,
-    /// A search met a line longer than [`LOG_LINE_BYTES_MAX`], and returns only a part of it.
+    /// A search met a line longer than [`LOG_LINE_BYTES_MAX`], and looked at each part by itself.
     CutLine,
     /// There are more than [`LOG_RUNS_MAX`] processes, and the oldest were not read.
     TooManyRuns,
@@ -203,11 +200,10 @@ pub struct LogPage {
 }
 
 impl LogPage {
-    /// Whether the page is within the limits that a correct agent observes. The check leaves room
-    /// for a long last line, in which each byte of output may take three bytes.
+    /// Whether the page is within the limits that a correct agent observes.
     pub fn is_bounded(&self) -> bool {
         let weight: usize = self.lines.iter().map(ServiceLine::weight).sum();
-        weight <= LOG_PAGE_BYTES + 4 * LOG_LINE_BYTES_MAX
+        weight <= LOG_PAGE_WEIGHT_MAX
             && self.next.len() <= LOG_RUNS_MAX
             && self.gaps.len() <= LOG_GAPS_MAX
     }
@@ -227,19 +223,20 @@ mod tests {
             run: 1,
             stderr: false,
             text: "x".repeat(*bytes),
+            is_partial: false,
         };
         LogPage { lines: lengths.iter().map(line).collect(), ..LogPage::default() }
     }
 
     #[test]
     fn nearly_full_page_may_end_with_the_longest_line_of_replacement_characters() {
-        assert!(page(&[8 << 10, 8 << 10, 8 << 10, 7 << 10, 24 << 10]).is_bounded());
+        assert!(page(&[8 << 10, 8 << 10, 8 << 10, 7 << 10, 3 * LOG_LINE_BYTES_MAX]).is_bounded());
     }
 
     #[test]
     fn page_with_too_much_text_or_too_many_empty_lines_is_out_of_bounds() {
-        assert!(!page(&[8 << 10; 9]).is_bounded());
-        assert!(!page(&[0; 1000]).is_bounded());
+        assert!(!page(&[LOG_LINE_BYTES_MAX; 4]).is_bounded());
+        assert!(!page(&[0; 5000]).is_bounded());
     }
 
     #[test]
@@ -257,13 +254,5 @@ mod tests {
         assert!(search.matches("\u{1b}[31méchec\u{1b}[0m (1.5)"));
         assert!(!search.matches("échec (15)"));
         assert!(LogSearch::new(&"x".repeat(201)).is_none());
-    }
-
-    #[test]
-    fn long_line_is_cut_around_its_match() {
-        let search = LogSearch::new("needle").expect("the text is short");
-        let part = search.around_match(&format!("{0}needle{0}", "é".repeat(20_000)));
-        assert!(part.starts_with('…') && part.contains("needle") && part.ends_with('…'));
-        assert!(part.len() <= LOG_LINE_BYTES_MAX + 6);
     }
 }

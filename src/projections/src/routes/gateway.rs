@@ -46,9 +46,9 @@ const OTHER_ZONES_MAX: usize = 50;
 /// user's instance only if they choose among the same ones.
 const AFFINITY_INSTANCES_MAX: usize = 4000;
 
-/// The first protocol version whose gateways know [`ServiceRoute::proxy`]. An older gateway would
-/// drop the field, and then refuse the routes for their hash.
-const PROXY_SETTINGS_SINCE: u16 = 12;
+/// The first protocol version whose gateways know the `timeout` in [`ServiceRoute::proxy`]. An
+/// older gateway would drop the field, and then refuse all routes for their hash.
+const PROXY_TIMEOUT_SINCE: u16 = 13;
 
 /// The next action for a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub struct GatewayRoutes {
     name: String,
     serves: ServedServices,
     subset: Subset,
-    knows_proxy_settings: bool,
+    knows_proxy_timeout: bool,
     /// The gateway's own routes to detached deployments.
     inherited: HeldRoutes,
     /// The internal ports and the targets that it had with those routes.
@@ -100,7 +100,7 @@ impl GatewayRoutes {
             name: hello.name.clone(),
             serves: hello.serves.clone(),
             subset: Subset::new(hello),
-            knows_proxy_settings: hello.version >= PROXY_SETTINGS_SINCE,
+            knows_proxy_timeout: hello.version >= PROXY_TIMEOUT_SINCE,
             inherited: HeldRoutes::new(),
             inherited_internal: InternalSites::default(),
             claimed: Some((hello.state_version, hello.hash)),
@@ -129,10 +129,10 @@ impl GatewayRoutes {
     /// The route that this gateway should have to `service`.
     fn route(&self, routes: &Routes, service: &ServiceKey) -> Option<ServiceRoute> {
         let mut reported = self.subset.route(routes, service);
-        if !self.knows_proxy_settings
+        if !self.knows_proxy_timeout
             && let Some(route) = &mut reported
         {
-            route.proxy = Default::default();
+            route.proxy.timeout = None;
         }
 
         match self.inherited.get(service) {

@@ -82,6 +82,9 @@ impl AllSites {
         }
         for callable in self.callable.values().filter(|one| !is_retired(one)) {
             sites.internal.services.insert(callable.service.clone(), callable.offset);
+            if callable.exposure.callers.is_empty() {
+                sites.internal.without_outside_callers.insert(callable.service.clone());
+            }
         }
 
         let mut taken: BTreeSet<u16> = sites.internal.services.values().copied().collect();

@@ -471,6 +471,8 @@ fn service_with_affinity_is_sent_whole_and_an_older_gateway_gets_no_settings() {
     let mut recording = RecordingTables::new(&mut tables);
     let mut release = templates.release.clone();
     release.file = file(2);
+    let timeout = Some(swell_values::units::Millis::from_secs(300));
+    release.file.service.values_mut().for_each(|service| service.proxy.timeout = timeout);
     recording.put(&release).unwrap();
     let batch = AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() };
     routes.update(&batch, &tables).unwrap();
@@ -479,9 +481,18 @@ fn service_with_affinity_is_sent_whole_and_an_older_gateway_gets_no_settings() {
     assert!(table.services().values().all(|route| route.proxy.affinity));
     assert_eq!(names(&table, "a").len() + names(&table, "b").len(), 300);
 
-    let older = GatewayHello { version: 11, ..hello("a", &RouteTable::default()) };
-    let Step::Send(update) = GatewayRoutes::new(&older).next(&routes) else { panic!("no routes") };
-    assert!(update.services.values().all(|route| route.proxy.is_default()));
+    assert!(table.services().values().all(|route| route.proxy.timeout == timeout));
+
+    // A gateway of 0.2.0 drops the timeout as it reads a route, and checks the hash of the rest.
+    let older = GatewayHello { version: 12, ..hello("a", &RouteTable::default()) };
+    let Step::Send(mut update) = GatewayRoutes::new(&older).next(&routes) else {
+        panic!("no routes")
+    };
+    for route in update.services.values_mut() {
+        std::sync::Arc::make_mut(route).proxy.timeout = None;
+    }
+    let read = RouteTable::default().updated(update).unwrap();
+    assert!(read.services().values().all(|route| route.proxy.affinity));
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! Hands a finished image to the servers, with the layers that they lack.
+//! Hands the finished images to the servers, with the layers that they lack.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
@@ -12,6 +12,7 @@ use crate::{
     transfer::{stream_of_file, upload},
 };
 use swell_artifacts::image::from_configuration;
+use swell_pipeline_file::{MAIN_IMAGE, PipelineFile};
 use swell_records::{
     build::{AttemptEnd, BuildFailure, Phase},
     image::IMAGES_ONLY_FILE,
@@ -19,7 +20,7 @@ use swell_records::{
 use swell_system::files::failed;
 use swell_values::{
     digest::Digest,
-    image::{Image, Layer},
+    image::{Image, ImageName, Layer},
     units::ByteSize,
 };
 use swell_wire::build::report::{ClaimedLayer, ImageClaim, UploadKind};
@@ -33,38 +34,63 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const ROUNDS_MAX: u32 = 5;
 
 impl Run {
-    /// Takes the finished image: its OCI configuration, and its layers from the bottom up.
+    /// Takes the finished product `name`: its OCI configuration, its layers from the bottom up, and
+    /// the images that it was made from.
     pub(crate) async fn finish_image(
         &mut self,
+        name: &str,
         config: Vec<u8>,
         layers: Vec<Layer>,
+        bases: BTreeSet<ImageName>,
     ) -> Result<(), Stop> {
         let configuration = String::from_utf8(config).map_err(|error| unusable(&error))?;
-        self.record.built.image = Some(FinishedImage { configuration, layers: layers.clone() });
-        self.built_image()?;
-
-        // Fetch now what later phases need of the cache, while a step can still run again.
-        if self.record.checkout.as_ref().is_some_and(|checkout| checkout.file.test.is_some()) {
-            self.unpack_layers(&layers).await?;
-        }
-        for layer in self.claim_image().await? {
-            self.layer_file(layer).await?;
-        }
+        let finished = FinishedImage { configuration, layers, bases: Some(bases) };
+        self.record.built.images.insert(name.to_owned(), finished);
+        self.built_image(name)?;
         self.keep_record().await
     }
 
-    /// The image that [`Self::finish_image`] took.
-    pub(crate) fn built_image(&self) -> Result<Image, Stop> {
-        let finished =
-            self.record.built.image.as_ref().ok_or_else(|| lost("no image was built"))?;
+    /// Fetches what later phases need of the cache for the image `name`. This happens while a step
+    /// can still run again.
+    pub(crate) async fn fetch_for_later(
+        &mut self,
+        file: &PipelineFile,
+        name: &str,
+    ) -> Result<(), Stop> {
+        let tested = file.test.iter().flat_map(|test| &test.accessories);
+        let mut tested =
+            tested.filter_map(|accessory| file.image_of(file.accessory.get(accessory)?));
+        if file.test.is_some() && file.image_of_tests() == Some(name) || tested.any(|it| it == name)
+        {
+            self.unpack_layers(&self.built_image(name)?.layers).await?;
+        }
+        for layer in self.claim_image(name).await? {
+            self.layer_file(layer).await?;
+        }
+        Ok(())
+    }
+
+    /// The product that [`Self::finish_image`] took.
+    pub(crate) fn built_image(&self, name: &str) -> Result<Image, Stop> {
+        let finished = self.record.built.finished();
+        let finished = finished.get(name).ok_or_else(|| lost("no image was built"))?;
         from_configuration(finished.configuration.as_bytes(), finished.layers.clone())
             .map_err(|error| unusable(&error))
     }
 
+    /// The built image in which the test phase runs.
+    pub(crate) fn image_of_tests(&self, file: &PipelineFile) -> Result<Image, Stop> {
+        self.built_image(file.image_of_tests().ok_or_else(|| lost("no image was built"))?)
+    }
+
     /// Writes the files of the artifact, and returns their directory. The artifact only names the
-    /// image, so two builds have the same artifact if, and only if, they have the same image.
+    /// images, so two builds have the same artifact if, and only if, they have the same images.
     pub(crate) async fn write_image_artifact(&self) -> Result<PathBuf, Stop> {
-        let text = format!("{}\n", self.built_image()?.digest);
+        let mut text = String::new();
+        for name in self.record.built.finished().into_keys() {
+            text += format!("{} {name}", self.built_image(name)?.digest).trim_end();
+            text += "\n";
+        }
         let dir = self.folder.part("out");
         let write = move || -> Result<PathBuf, FolderError> {
             make_dir(&dir)?;
@@ -75,20 +101,30 @@ impl Run {
         Ok(self.run_blocking(write).await??)
     }
 
+    /// Hands every product to the servers.
+    pub(crate) async fn upload_images(&mut self) -> Result<(), Stop> {
+        for name in Vec::from_iter(self.record.built.finished().into_keys().map(str::to_owned)) {
+            self.upload_image(&name).await?;
+        }
+        Ok(())
+    }
+
     /// Uploads the layers that the cluster lacks, until the servers have recorded the image.
-    pub(crate) async fn upload_image(&mut self) -> Result<(), Stop> {
-        let image = self.built_image()?;
+    async fn upload_image(&mut self, name: &str) -> Result<(), Stop> {
+        let image = self.built_image(name)?;
         let mut sent: Vec<Layer> = Vec::new();
         for _ in 0..ROUNDS_MAX {
-            let missing = self.claim_image().await?;
+            let missing = self.claim_image(name).await?;
             if missing.is_empty() {
                 let size = ByteSize(sent.iter().map(|layer| layer.size).sum());
-                let line = format!(
-                    "image {}: uploaded {} of its {} layers, {size}",
-                    image.digest,
-                    sent.len(),
-                    image.layers.len()
-                );
+                let counts = format!("{} of its {} layers", sent.len(), image.layers.len());
+                let line = match PipelineFile::service_of_files(name) {
+                    Some(service) => format!("files of {service}: uploaded {size}"),
+                    None if name == MAIN_IMAGE => {
+                        format!("image {}: uploaded {counts}, {size}", image.digest)
+                    }
+                    None => format!("image {} of {name}: uploaded {counts}, {size}", image.digest),
+                };
                 return self.line(Phase::Upload, &line);
             }
             for layer in &missing {
@@ -111,20 +147,25 @@ impl Run {
     }
 
     /// Tells the servers of the image, and returns the layers that they lack.
-    async fn claim_image(&self) -> Result<Vec<Layer>, Stop> {
+    async fn claim_image(&self, name: &str) -> Result<Vec<Layer>, Stop> {
         let build = &self.job.build;
-        let Some(finished) = &self.record.built.image else { return Ok(Vec::new()) };
+        let Some(finished) = self.record.built.finished().remove(name) else {
+            return Ok(Vec::new());
+        };
         // These builds create no release.
         if build.is_of_fork() || build.verification().is_some() {
             return Ok(Vec::new());
         }
 
         let claimed = |layer: &Layer| ClaimedLayer { digest: layer.digest, diff_id: layer.diff_id };
-        let bases = self.record.built.bases.iter().map(|(name, base)| (name.clone(), base.digest));
+        let is_named =
+            |base: &ImageName| finished.bases.as_ref().is_none_or(|own| own.contains(base));
+        let bases = self.record.built.bases.iter().filter(|(base, _)| is_named(base));
         let claim = ImageClaim {
             configuration: finished.configuration.clone(),
             layers: finished.layers.iter().map(claimed).collect(),
-            bases: bases.collect(),
+            bases: bases.map(|(name, base)| (name.clone(), base.digest)).collect(),
+            name: name.to_owned(),
         };
 
         let answered = self.unless_stopped(timeout(CLAIM_WITHIN, self.send_claim(claim))).await?;

@@ -98,6 +98,14 @@ impl Run {
             .map_err(FolderError::from)?)
     }
 
+    /// Keeps the file of `layer`, which comes from the last [`Self::layer_writer`].
+    pub(crate) async fn keep_layer(&self, layer: Layer) -> Result<(), Stop> {
+        let from = self.folder.unfinished_layer();
+        let to = self.folder.layer(layer.digest);
+        let keep = move || fs::rename(&from, &to).map_err(failed("keep", &from));
+        Ok(self.run_blocking(keep).await?.map_err(FolderError::from)?)
+    }
+
     /// Records the result of a step that ran. `layer` comes from the last [`Self::layer_writer`].
     pub(crate) async fn record_step(
         &mut self,
@@ -105,10 +113,7 @@ impl Run {
         layer: Option<Layer>,
     ) -> Result<(), Stop> {
         if let Some(layer) = layer {
-            let from = self.folder.unfinished_layer();
-            let to = self.folder.layer(layer.digest);
-            let keep = move || fs::rename(&from, &to).map_err(failed("keep", &from));
-            self.run_blocking(keep).await?.map_err(FolderError::from)?;
+            self.keep_layer(layer).await?;
         }
 
         let built = &mut self.record.built;

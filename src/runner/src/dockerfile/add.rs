@@ -183,7 +183,8 @@ fn unpack(file: &StoredFile, place: &Path, bounds: &Bounds) -> io::Result<Option
     let bytes_max = bounds.disk_bytes;
     let apply = move || plan.exact().apply_to_root(archive, bytes_max);
     write_layer(&[], &files, place, Survives::Crashes, apply)??;
-    SourceTree::image(FileTree::open(&files)?).pick(Path::new(""), bounds).map(Some)
+    let contents = SourceTree::image(FileTree::open(&files)?).pick(Path::new(""), bounds)?;
+    Ok(Some(Picked { is_archive: true, ..contents }))
 }
 
 /// Blames the archive `name` for `error`, unless the step has run out of time or space.

@@ -55,6 +55,30 @@ pub(super) fn find_user(image: &FileTree, written: &str) -> io::Result<ImageUser
     Ok(found)
 }
 
+/// What happens where a copied directory meets anything else in the image, or the reverse.
+#[derive(Clone, Copy, PartialEq)]
+enum Clash {
+    Refuse,
+    Replace,
+    /// Follows a link to a directory, and replaces all else.
+    Follow,
+}
+
+impl Clash {
+    /// BuildKit refuses, unless it copies without looking at the image, which `--chmod` prevents.
+    /// In an archive it follows a link if the archive lacks an entry for that directory, which is
+    /// no longer known here.
+    fn of(copy: &CopyAction, source: &Picked) -> Self {
+        if copy.link && copy.chmod.is_none() {
+            Self::Replace
+        } else if source.is_archive {
+            Self::Follow
+        } else {
+            Self::Refuse
+        }
+    }
+}
+
 /// An image together with the changes that a step has made to it so far.
 pub(super) struct Target {
     image: FileTree,
@@ -144,22 +168,22 @@ impl Target {
         self.add_directory(&path, self.owner(user)?)
     }
 
-    /// Copies `sources` to the destination of `copy`.
+    /// Copies `sources` to the destination of `copy`, one after the other. So if that names a file,
+    /// the last of several sources wins, as in BuildKit.
     pub fn copy(&mut self, copy: &CopyAction, sources: Vec<Picked>) -> io::Result<()> {
         let owner = copy.chown.as_deref().map(|written| self.owner(written)).transpose()?;
         let time = self.time;
         let adjust = |node: Node| adjusted(node, copy, owner, time);
-        let has_several = sources.len() > 1;
 
         for source in sources {
             let destination = self.resolve(Path::new(&copy.destination))?;
             if source.top.is_directory() {
                 self.add_directory(&destination, owner.unwrap_or_default())?;
-                self.copy_contents(destination, source.below, adjust)?;
+                let clash = Clash::of(copy, &source);
+                self.copy_contents(destination, source.below, clash, adjust)?;
                 continue;
             }
-            let is_directory =
-                copy.into_directory || has_several || self.is_directory(&destination)?;
+            let is_directory = copy.into_directory || self.is_directory(&destination)?;
             let path = if is_directory { destination.join(&source.name) } else { destination };
             self.add_directory(path.parent().unwrap_or(&path), owner.unwrap_or_default())?;
             self.insert(path, adjust(source.top))?;
@@ -171,6 +195,7 @@ impl Target {
         &mut self,
         destination: PathBuf,
         nodes: Vec<(PathBuf, Node)>,
+        clash: Clash,
         adjust: impl Fn(Node) -> Node,
     ) -> io::Result<()> {
         // Where each directory of the source is in the image.
@@ -179,9 +204,18 @@ impl Target {
             let place = relative.parent().and_then(|parent| places.get(parent));
             let Some((place, name)) = place.zip(relative.file_name()) else { continue };
             let path = place.join(name);
+            if clash == Clash::Refuse
+                && let Some(present) = self.node(&path)?
+                && present.is_directory() != node.is_directory()
+            {
+                return Err(mismatch(&path, present));
+            }
+
             if !node.is_directory() {
                 self.insert(path, adjust(node))?;
-            } else if let Some(linked) = self.linked_directory(&path)? {
+            } else if clash == Clash::Follow
+                && let Some(linked) = self.linked_directory(&path)?
+            {
                 self.bounds.count(&linked, &node)?;
                 self.add_directory(&linked, Owner::default())?;
                 places.insert(relative, linked);
@@ -201,6 +235,18 @@ impl Target {
         let linked = self.resolve(path)?;
         Ok(self.is_directory(&linked)?.then_some(linked))
     }
+}
+
+fn mismatch(path: &Path, present: Node) -> io::Error {
+    let path = path.display();
+    io::Error::other(match present.kind {
+        NodeKind::Directory { .. } => format!("a file cannot replace the directory `/{path}`"),
+        NodeKind::Symlink(target) => format!(
+            "a directory cannot replace the link `/{path}`; copy it to `{}`, where that link leads",
+            target.display()
+        ),
+        _ => format!("a directory cannot replace the file `/{path}`"),
+    })
 }
 
 /// Applies `--chown` and `--chmod`. A file keeps the time that its layer gave it, because compiled

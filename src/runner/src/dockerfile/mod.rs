@@ -1,21 +1,27 @@
 //! Runs the steps of a Dockerfile. `swell_dockerfile` plans them, and `built` caches their layers.
 //!
 //! - `project`: reads the Dockerfile and its context, and plans the build
+//! - `arguments`: the values that a Dockerfile gets from its build
 //! - `step`: finds a step in the cache, or runs it; `work`: the bounds and failures of a step
 //! - `sources`: picks the files that a step reads; `copy`: places files in an image
 //! - `add`: downloads files, and unpacks archives
 //! - `command`: runs a command in a container; `scaffold`: what the container needs in its image
 //! - `network`: the hosts that a container reaches, and the CAs that it trusts
 //! - `export`: turns what a step changed into a layer
+//! - `mounted_files`: turns the `files` of a service into a layer
 //! - `test_phase`: runs `[test]` in the finished image
+//! - `accessory_root`: the files of an accessory that runs beside the tests
 //!
 //! A restarted runner begins at the first step again. It finds all finished steps in the cache, and
 //! kills and repeats the one that was running.
 
+mod accessory_root;
 mod add;
+mod arguments;
 mod command;
 mod copy;
 mod export;
+mod mounted_files;
 mod network;
 mod project;
 mod scaffold;
@@ -26,6 +32,7 @@ mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use self::work::CORRECT_IT;
 use self::{
     project::Project,
     sources::SourceTree,
@@ -53,9 +60,15 @@ struct Build<'a> {
     images: BTreeMap<ImageName, Vec<Layer>>,
     /// The layers of each finished stage.
     stages: Vec<Vec<Layer>>,
-    /// The secrets that any step mounts.
+    /// The secrets that any step of any image mounts.
     mounted_secrets: BTreeSet<String>,
     limits: Limits,
+}
+
+/// How many of the steps of all Dockerfiles have begun.
+struct Progress {
+    begun: usize,
+    total: usize,
 }
 
 impl Build<'_> {
@@ -89,18 +102,19 @@ impl Run {
 
         let file = &checkout.file;
         let limits = Limits::new(self.context.options.caps.grant(file), self.record.spent);
-        let Project { path, plan, context, images } = self.plan_project(file, &limits).await?;
-        let mounted_secrets = mounted_secrets(&plan);
-        let mut build =
-            Build { file, context, images, stages: Vec::new(), mounted_secrets, limits };
+        // A mistake in the last Dockerfile should not have to wait for the steps of the others.
+        let mut projects = Vec::new();
+        for build in file.image_builds() {
+            projects.push(self.plan_project(file, build, &limits).await?);
+        }
         loop {
-            match self.build_plan(&mut build, &plan, &path).await {
+            match self.build_all(file, &projects, &limits).await {
                 Err(Stop::CacheMiss) => {}
                 built => break built?,
             }
         }
 
-        self.record.spent = build.limits.spent();
+        self.record.spent = limits.spent();
         let begun = self.begin(Phase::Build).await?;
         let ended = PhaseRecord { ended_at: Some(now()), exit_code: Some(0), ..begun };
         self.end_well(ended, Millis(0)).await?;
@@ -116,21 +130,51 @@ impl Run {
         self.line(Phase::Build, "the runner restarted, so the unfinished step runs again")
     }
 
-    /// Runs all stages of the Dockerfile at `path`, and hands over the image.
+    /// Builds the images one after the other. They share the build's memory and processors, its
+    /// cache of steps, and one numbering of them.
+    async fn build_all(
+        &mut self,
+        file: &PipelineFile,
+        projects: &[Project],
+        limits: &Limits,
+    ) -> Result<(), Stop> {
+        let all_steps = || projects.iter().flat_map(|project| steps_of(&project.plan));
+        let mut progress = Progress { begun: 0, total: all_steps().count() };
+        for project in projects {
+            if projects.len() > 1 {
+                let line = format!("building {}", project.path);
+                self.line(Phase::Build, &line)?;
+            }
+            let mut build = Build {
+                file,
+                context: project.context.clone(),
+                images: project.images.clone(),
+                stages: Vec::new(),
+                mounted_secrets: mounted_secrets(all_steps()),
+                limits: limits.clone(),
+            };
+            self.build_plan(&mut build, project, &mut progress).await?;
+            self.fetch_for_later(file, &project.name).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs all stages of one Dockerfile, and hands over the image.
     async fn build_plan(
         &mut self,
         build: &mut Build<'_>,
-        plan: &Plan,
-        path: &str,
+        project: &Project,
+        progress: &mut Progress,
     ) -> Result<(), Stop> {
-        let steps: Vec<&Step> = plan.stages.iter().flat_map(|stage| &stage.steps).collect();
+        let Project { plan, path, .. } = project;
+        let steps: Vec<&Step> = steps_of(plan).collect();
         let last_command = steps.iter().rposition(|step| matches!(step.action, Action::Run(_)));
         let mut index = 0;
-        build.stages.clear();
 
         for stage in &plan.stages {
             self.line(Phase::Build, &stage.text)?;
             let name = if plan.stages.len() > 1 { stage.name.as_str() } else { "" };
+            let name = format!("{} {name}", project.name);
             let mut layers = build.layers_of(&match &stage.base {
                 Base::Scratch => Source::Scratch,
                 Base::Image(name) => Source::Image(name.clone()),
@@ -140,7 +184,8 @@ impl Run {
             for step in &stage.steps {
                 let is_before_command = last_command.is_some_and(|last| index < last);
                 index += 1;
-                self.begin_step(index, steps.len(), name, &step.text)?;
+                progress.begun += 1;
+                self.begin_step(progress.begun, progress.total, name.trim(), &step.text)?;
                 build.limits.begin_step(&step.text);
                 let done = Box::pin(self.run_step(build, &layers, step, is_before_command)).await;
                 layers.extend(done.map_err(|stop| in_line(stop, path, step.line))?);
@@ -160,13 +205,18 @@ impl Run {
         }
         let diff_ids: Vec<_> = layers.iter().map(|layer| layer.diff_id).collect();
         let config = plan.config.to_oci_json(architecture(std::env::consts::ARCH), &diff_ids);
-        self.finish_image(config, layers).await
+        self.finish_image(&project.name, config, layers, project.images.keys().cloned().collect())
+            .await
     }
 }
 
-fn mounted_secrets(plan: &Plan) -> BTreeSet<String> {
+fn steps_of(plan: &Plan) -> impl Iterator<Item = &Step> {
+    plan.stages.iter().flat_map(|stage| &stage.steps)
+}
+
+fn mounted_secrets<'p>(steps: impl Iterator<Item = &'p Step>) -> BTreeSet<String> {
     let mut ids = BTreeSet::new();
-    for step in plan.stages.iter().flat_map(|stage| &stage.steps) {
+    for step in steps {
         let Action::Run(command) = &step.action else { continue };
         for mount in &command.mounts {
             if let Mount::Secret { id, .. } = mount {

@@ -15,12 +15,14 @@ use swell_artifacts::image::{FileTree, Node, NodeKind, config_of};
 use swell_dockerfile::{
     Base, Config, Dockerfile, Ignore, Options, Plan, TEXT_BYTES_MAX, ignore_file_names,
 };
-use swell_pipeline_file::PipelineFile;
+use swell_pipeline_file::{ImageBuild, MAIN_IMAGE, PipelineFile};
 use swell_records::build::Phase;
 use swell_values::image::{ImageName, Layer, architecture};
 
 /// All that the steps need from the checkout and from the cluster.
 pub(super) struct Project {
+    /// The name of the image that it gives.
+    pub name: String,
     /// The Dockerfile's path in the repository.
     pub path: String,
     pub plan: Plan,
@@ -32,31 +34,39 @@ impl Run {
     pub(super) async fn plan_project(
         &mut self,
         file: &PipelineFile,
+        (name, settings): (&str, ImageBuild),
         limits: &Limits,
     ) -> Result<Project, Stop> {
-        let settings = file.build.clone();
-        let path = settings.dockerfile.clone().ok_or_else(|| lost("no Dockerfile is set"))?;
+        let product = name.to_owned();
+        let path = settings.dockerfile.clone();
+        let correct = |key: &str| match name {
+            MAIN_IMAGE => format!("correct [build].{key}"),
+            _ => format!("correct `build.{key}` of {name}"),
+        };
+        let committed_at_s = self.record.checkout.as_ref().map_or(0, |it| it.committed_at_s);
         let options = Options {
             target: settings.target.clone(),
-            args: settings.args.clone(),
+            args: self.expand_args(settings.args.clone())?,
+            variables: self.build_variables(committed_at_s),
             architecture: architecture(std::env::consts::ARCH).to_owned(),
         };
         let dockerfile = path.clone();
+        let has_history = file.build.history;
         let workspace = self.folder.workspace();
         let read = self.work_on_files(limits, move |_| {
             let checkout = FileTree::open(&workspace)?;
             Ok((
                 read_text(&checkout, &dockerfile)?,
-                open_context(&checkout, &dockerfile, &settings.context)?,
+                open_context(&checkout, &dockerfile, &settings.context, has_history)?,
             ))
         });
 
         let (text, context) = read.await?;
         let text = text.ok_or_else(|| {
-            failed(format!("the commit has no file {path}"), "correct [build].dockerfile")
+            failed(format!("the commit has no file {path}"), &correct("dockerfile"))
         })?;
         let context = context.ok_or_else(|| {
-            failed("the build's context is no directory of the commit", "correct [build].context")
+            failed("the build's context is no directory of the commit", &correct("context"))
         })?;
         let mistake = |error: swell_dockerfile::Error| {
             in_line(failed(error.message, CORRECT_IT), &path, error.line)
@@ -102,7 +112,7 @@ impl Run {
         for warning in &plan.warnings {
             self.line(Phase::Build, &format!("warning: {warning}"))?;
         }
-        Ok(Project { path, plan, context, images })
+        Ok(Project { name: product, path, plan, context, images })
     }
 }
 
@@ -130,6 +140,7 @@ fn open_context(
     checkout: &FileTree,
     dockerfile: &str,
     context: &str,
+    has_history: bool,
 ) -> io::Result<Option<SourceTree>> {
     let directory = checkout.resolve(Path::new(context))?;
     if !checkout.node(&directory)?.is_some_and(|node| node.is_directory()) {
@@ -143,6 +154,10 @@ fn open_context(
             ignore = parsed.map_err(|error| io::Error::other(format!("{name}: {error}")))?;
             break;
         }
+    }
+    // Git's files differ from one checkout to the next, so no two images would be equal.
+    if !has_history {
+        ignore = ignore.without_git();
     }
     Ok(Some(SourceTree::context(checkout.subtree(&directory)?, ignore)))
 }

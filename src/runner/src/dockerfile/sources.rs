@@ -34,11 +34,13 @@ pub(super) struct Picked {
     pub top: Node,
     /// What is below a directory, by relative path. Each parent precedes its contents.
     pub below: Vec<(PathBuf, Node)>,
+    /// Whether the directory holds the contents of an archive.
+    pub is_archive: bool,
 }
 
 impl Picked {
     pub fn file(name: impl Into<PathBuf>, top: Node) -> Self {
-        Self { name: name.into(), top, below: Vec::new() }
+        Self { name: name.into(), top, below: Vec::new(), is_archive: false }
     }
 }
 
@@ -84,6 +86,9 @@ impl SourceTree {
                 continue;
             }
             for path in self.expand(source, bounds)? {
+                if has_wildcard(source) && self.is_wholly_ignored(&path, bounds)? {
+                    continue;
+                }
                 let verdict = |path: &Path, node: &Node| Verdict::of(&exclude, path, node);
                 let one = self.pick_where(&path, verdict, bounds)?;
                 if one.top.is_directory() || verdict(&one.name, &one.top) == Verdict::Take {
@@ -109,9 +114,21 @@ impl SourceTree {
         Ok(self.node(&real)?.map(|node| (real, node)))
     }
 
+    /// Whether `path` is an ignored directory from which no exception brings anything back.
+    fn is_wholly_ignored(&self, path: &Path, bounds: &Bounds) -> io::Result<bool> {
+        let Some((real, node)) = self.follow(path)? else { return Ok(false) };
+        Ok(self.verdict(&real, &node) == Verdict::Search
+            && self.list(&real, |_, _| Verdict::Take, bounds)?.is_empty())
+    }
+
     fn missing(&self, path: &Path) -> io::Error {
+        let is_of_git = path.iter().any(|name| name == ".git");
         let path = path.display();
         io::Error::other(match self.ignore {
+            Some(_) if is_of_git => format!(
+                "the context has no `{path}`: it needs `history = true` under [build], and \
+                 .dockerignore must not list it"
+            ),
             Some(_) => {
                 format!(
                     "the context has no `{path}`: it is not committed, or .dockerignore lists it"
@@ -177,11 +194,14 @@ impl SourceTree {
         verdict: impl Fn(&Path, &Node) -> Verdict,
         bounds: &Bounds,
     ) -> io::Result<Picked> {
+        if self.is_wholly_ignored(path, bounds)? {
+            return Err(self.missing(path));
+        }
         let (real, top) = self.find(path)?;
         bounds.count(&real, &top)?;
         let below =
             if top.is_directory() { self.list(&real, verdict, bounds)? } else { Vec::new() };
-        Ok(Picked { name: path.file_name().unwrap_or_default().into(), top, below })
+        Ok(Picked { below, ..Picked::file(path.file_name().unwrap_or_default(), top) })
     }
 
     /// What `verdict` takes below the directory `top`, by relative path.
@@ -323,7 +343,7 @@ mod tests {
         let paths: Vec<_> = all.below.iter().map(|(path, _)| path.to_str().unwrap()).collect();
         let expected = "logs logs/keep src src/a.py src/lib src/lib/b.py to-host to-key";
         assert_eq!(paths.join(" "), expected);
-        for path in ["key", "to-key", "to-host", "logs/old"] {
+        for path in ["key", "to-key", "to-host", "logs/old", "tmp"] {
             assert!(context.pick(Path::new(path), &Bounds::wide()).is_err(), "{path}");
         }
         assert_eq!(context.expand("*/*.py", &Bounds::wide()).unwrap(), [Path::new("src/a.py")]);

@@ -27,7 +27,7 @@ use swell_sandbox::layer_root::read_layers;
 use swell_values::{digest::Digest, image::Layer};
 
 /// Part of every key. Change it when the same step begins to give other files.
-const KEY_VERSION: &[u8] = b"1";
+const KEY_VERSION: &[u8] = b"2";
 
 /// Files that a step reads.
 struct Input {

@@ -28,7 +28,7 @@ impl Run {
         secrets: &ShimSecrets,
     ) -> Result<ShimSpec, Stop> {
         let Isolation::Container(mut container) = spec.kind.clone() else { return Ok(spec) };
-        let built = self.built_image()?;
+        let built = self.image_of_tests(file)?;
         let limits = Limits::new(self.context.options.caps.grant(file), self.record.spent);
         let image = self.open_layers(&limits, &built.layers).await?;
         let place = self.folder.step_scratch().join("test");
@@ -49,7 +49,8 @@ impl Run {
             // An image may keep its files at the place of the checkout.
             container.binds.retain(|bind| !Path::new(&workdir).starts_with(&bind.destination));
             for bind in &mut container.binds {
-                bind.destination = scaffold.add_mount_point(&bind.destination, true)?;
+                let is_directory = bind.source.is_dir();
+                bind.destination = scaffold.add_mount_point(&bind.destination, is_directory)?;
             }
             let mut mounts = Vec::new();
             for name in names {

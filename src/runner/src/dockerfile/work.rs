@@ -29,9 +29,10 @@ const NODE_BYTES: usize = 256;
 const XATTR_BYTES: usize = 600;
 
 /// The hint for a mistake whose message says all.
-pub(super) const CORRECT_IT: &str = "correct the Dockerfile, and push again";
+pub(crate) const CORRECT_IT: &str = "correct the Dockerfile, and push again";
 
 /// What a build may use, and what it has used.
+#[derive(Clone)]
 pub(super) struct Limits {
     pub granted: BuildLimits,
     /// The time that the attempt had used at `began`.

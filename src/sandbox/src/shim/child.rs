@@ -11,7 +11,7 @@ use std::{
 
 use nix::{
     errno::Errno,
-    fcntl::OFlag,
+    fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2},
     sys::resource::{Resource, getrlimit, setrlimit},
     unistd::{self, ForkResult, Pid, fork, pipe2},
 };
@@ -20,6 +20,7 @@ use super::{
     inherited::reset_inherited,
     init::{Init, NewNamespace},
     input,
+    program::why_refused,
     record::{CHILD_PID_FILE, Failure, Outcome, write_process},
     spec::ShimSpec,
 };
@@ -173,7 +174,7 @@ pub(super) fn execute(
     spec: &ShimSpec,
     env: &[(String, String)],
 ) -> Result<std::convert::Infallible, String> {
-    unistd::chdir(&spec.cwd).map_err(|errno| {
+    enter_directory(&spec.cwd).map_err(|errno| {
         format!("changing to working directory {}: {errno}", spec.cwd.display())
     })?;
     let path = env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, value)| value);
@@ -189,8 +190,18 @@ pub(super) fn execute(
         .collect::<Result<Vec<_>, _>>()?;
     let program_text = text(&program.to_string_lossy())?;
     reset_inherited().map_err(|errno| format!("resetting signals and huge pages: {errno}"))?;
-    unistd::execve(&program_text, &argv, &envp)
-        .map_err(|errno| format!("executing {}: {errno}", program.display()))
+    unistd::execve(&program_text, &argv, &envp).map_err(|errno| {
+        format!("executing {}: {}", program.display(), why_refused(&program, errno))
+    })
+}
+
+/// An image chooses its working directory, and the shim's descriptors are still open. So the path
+/// must not lead through `/proc/self/fd`.
+fn enter_directory(path: &Path) -> nix::Result<()> {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_NO_MAGICLINKS);
+    unistd::fchdir(openat2(AT_FDCWD, path, how)?)
 }
 
 /// Searches `path` for the program as a shell does, with the permissions that the command will

@@ -49,10 +49,11 @@ use super::{
     private_root::{attach, copy_mounts},
     record::{CHILD_PID_FILE, Failure, write_process},
     secrets::{SECRETS_FOLDER, ShimSecrets, not_written},
-    spec::{Bind, ContainerSpec, ImageSpec, ShimSpec},
+    spec::{Bind, ContainerSpec, ImageSpec, Isolation, ShimSpec},
     step::{Staging, allow_setuid, make_public_dir, refuse_links_between},
 };
 use crate::egress::{RelayProcess, raise_loopback};
+use crate::hub::Hub;
 use crate::overlay::Overlay;
 use swell_system::{error_chain::chain, files::FileError, removal::remove_tree};
 
@@ -64,11 +65,21 @@ const STAGING_PLACES: [&str; 5] = ["/mnt", "/media", "/srv", "/opt", "/home"];
 const SYSTEM_DIRS: [&str; 9] =
     ["bin", "sbin", "lib", "lib32", "lib64", "libx32", "libo32", "libn32", "etc/alternatives"];
 
+/// Opens the hub that the spec in `dir` names. The shim holds it, so it outlives its creator.
+pub(super) fn open_hub(dir: &Path) -> io::Result<Option<Hub>> {
+    // An invalid spec is reported later, in the exit record.
+    let Ok(ShimSpec { kind: Isolation::Container(container), .. }) = ShimSpec::read(dir) else {
+        return Ok(None);
+    };
+    container.group.map(|group| Hub::open(&group.hub)).transpose()
+}
+
 pub(super) fn start(
     dir: &Path,
     spec: &ShimSpec,
     container: &ContainerSpec,
     secrets: &ShimSecrets,
+    hub: Option<&Hub>,
 ) -> Result<Child, Failure> {
     let mut staged = stage(dir, container).map_err(|error| Failure {
         what: "prepare the container's root".to_owned(),
@@ -100,6 +111,7 @@ pub(super) fn start(
     // The relay uses the last id of the container's range, which is not mapped into the container.
     let egress = container.egress.as_deref();
     let relay_id = container.id_base + (ContainerSpec::ID_COUNT - 1);
+    let member = container.group.as_ref().map(|group| group.member);
     let mut container = create(spec, container, &staged, secrets, child_stdout, child_stderr)?;
     swell_system::crash::point("shim::after_create");
 
@@ -110,6 +122,9 @@ pub(super) fn start(
     swell_system::crash::point("shim::after_child");
     if let Err(error) = raise_loopback(pid) {
         tracing::warn!(%error, "failed to raise the container's loopback");
+    }
+    if let Some((hub, member)) = hub.zip(member) {
+        hub.attach(pid, member).map_err(|error| failure(format!("linking it: {error}")))?;
     }
 
     staged.add_etc_dirs().map_err(|error| failure(error.to_string()))?;

@@ -23,8 +23,15 @@ use super::{
     spec::{Account, ProcessSpec},
 };
 
-/// What an image's root may do. These apply only to the files and processes of its own users.
-const OF_IMAGE_ROOT: [Capability; 9] = [
+/// What an image's root may do, as under Docker. These apply only to the files and processes of its
+/// own users. `AUDIT_WRITE`, `MKNOD` and `NET_RAW` therefore allow nothing, but programs that ask
+/// to keep them would fail without them.
+const OF_IMAGE_ROOT: [Capability; 14] = [
+    Capability::CAP_AUDIT_WRITE,
+    Capability::CAP_MKNOD,
+    Capability::CAP_NET_RAW,
+    Capability::CAP_SETFCAP,
+    Capability::CAP_SYS_CHROOT,
     Capability::CAP_CHOWN,
     Capability::CAP_DAC_OVERRIDE,
     Capability::CAP_FOWNER,
@@ -169,7 +176,9 @@ impl Credentials {
         if self.image.as_ref().is_some_and(|ids| ids.user.uid == 0) {
             kept.extend(OF_IMAGE_ROOT);
         }
-        for capability in bounding.difference(&kept) {
+        // Another user of an image has Docker's bounding set too, but no way to gain from it.
+        let stays = |one| kept.contains(one) || self.image.is_some() && OF_IMAGE_ROOT.contains(one);
+        for capability in bounding.iter().filter(|one| !stays(*one)) {
             caps::drop(None, CapSet::Bounding, *capability).map_err(of_capabilities)?;
         }
         self.switch_user()

@@ -34,7 +34,7 @@ pub(super) fn fill(data: &File, source: &Path, own: Identity<'_>) -> io::Result<
 }
 
 /// Sets the owner of new files. The capabilities stay, to read and to give away any user's files.
-fn create_files_as(uid: u32, gid: u32) -> io::Result<()> {
+pub(super) fn create_files_as(uid: u32, gid: u32) -> io::Result<()> {
     let capabilities = caps::read(None, CapSet::Effective).map_err(io::Error::other)?;
     setfsgid(gid.into());
     setfsuid(uid.into());

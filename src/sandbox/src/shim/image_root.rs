@@ -6,9 +6,11 @@
 
 use std::{
     fs, io,
-    os::unix::fs::{MetadataExt, lchown},
+    os::unix::fs::{MetadataExt, lchown, symlink},
     path::Path,
 };
+
+use nix::unistd::gethostname;
 
 use super::{
     credentials::Identity,
@@ -21,8 +23,12 @@ use crate::overlay::hand_over;
 pub(super) fn prepare(image: &ServiceImage, upper: &Path, own: Identity<'_>) -> io::Result<()> {
     let etc = upper.join("etc");
     fs::create_dir(&etc)?;
+    // Programs look for this file to learn that they run in a container.
+    fs::write(upper.join(".dockerenv"), "")?;
+    symlink("/proc/mounts", etc.join("mtab"))?;
+    fs::write(etc.join("hostname"), format!("{}\n", gethostname()?.display()))?;
     // A private network mounts its own files over these.
-    for file in ["hosts", "hostname", "resolv.conf"] {
+    for file in ["hosts", "resolv.conf"] {
         fs::write(etc.join(file), fs::read(Path::new("/etc").join(file)).unwrap_or_default())?;
     }
     if let Some(ids) = own.image {

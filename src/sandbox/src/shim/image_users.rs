@@ -137,10 +137,12 @@ impl ImageIds {
         self.block + gid
     }
 
-    /// The supplementary groups of the command, as the namespace numbers them.
+    /// The supplementary groups of the command, as the namespace numbers them. As under Docker,
+    /// they include its own group, so that a program cannot shed that one.
     pub fn groups(&self) -> impl Iterator<Item = u32> {
         let granted = (ID_COUNT..).zip(&self.host_groups).filter(|(_, host)| **host != self.own);
-        self.user.groups.iter().copied().chain(granted.map(|(inner, _)| inner))
+        let others = self.user.groups.iter().copied().filter(|group| *group != self.user.gid);
+        others.chain([self.user.gid]).chain(granted.map(|(inner, _)| inner))
     }
 
     /// Creates the namespace of the instance's processes, which also maps the image's layers.

@@ -31,7 +31,9 @@
 mod bare;
 mod child;
 mod container;
+mod container_probe;
 mod credentials;
+mod editable_files;
 mod filters;
 mod first_data;
 mod image_root;
@@ -39,6 +41,7 @@ mod image_users;
 mod inherited;
 mod init;
 mod input;
+mod kernel_files;
 mod layer;
 mod layer_ledger;
 mod layer_room;
@@ -46,6 +49,7 @@ mod oci;
 mod output;
 mod private_root;
 mod process;
+mod program;
 mod reap;
 mod record;
 mod root_parts;
@@ -83,6 +87,7 @@ pub use self::{
     input::INPUT_FILE,
     layer::WritableLayer,
     oci::NETWORK_FILES,
+    program::NO_SUCH_PROGRAM,
     reap::{ReapError, reap},
     record::{
         CHILD_PID_FILE, EXIT_FILE, ExitRecord, Failure, Outcome, ProcessRef, RecordError,
@@ -90,11 +95,12 @@ pub use self::{
     },
     secrets::{SECRETS_FOLDER, ShimSecrets},
     spec::{
-        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, PrivateNetwork,
-        ProcessSpec, SPEC_FILE, ServiceImage, ShimSpec, SpecError, StopPolicy,
+        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, Membership,
+        PrivateNetwork, ProcessSpec, SPEC_FILE, ServiceImage, ShimSpec, SpecError, StopPolicy,
     },
     step::{MountSource, NEST_MOUNTS, StepMount, StepSpec},
 };
+use crate::hub::Hub;
 use swell_system::error_chain::chain;
 
 /// The line that the shim prints once `shim.pid` is written. The parent process waits for it.
@@ -109,7 +115,7 @@ pub fn main(dir: &Path) -> ExitCode {
         .map_err(ShimError::Secrets)
         .and_then(|secrets| Ok((prepare(dir)?, secrets)))
     {
-        Ok(((dir, _lock), secrets)) => match run(&dir, &secrets) {
+        Ok(((dir, _lock, hub), secrets)) => match run(&dir, &secrets, hub.as_ref()) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 tracing::error!(error = %chain(&error), "shim failed");
@@ -133,6 +139,9 @@ pub fn join(dir: &Path, command: Vec<String>) -> ExitCode {
         match &spec.kind {
             Isolation::Process(process) => process::join(dir, &spec, process),
             Isolation::Bare => child::execute(&spec, &bare::environment(dir, &spec)),
+            Isolation::Container(ContainerSpec { step: Some(step), .. }) => {
+                container_probe::join(dir, &spec, step)
+            }
             Isolation::Container(_) => {
                 Err("running another command inside a build container is not supported".to_owned())
             }
@@ -169,7 +178,7 @@ pub enum ShimError {
 }
 
 /// Does all setup up to printing `ready`. After that, the shim no longer depends on its parent.
-fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
+fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>, Option<Hub>), ShimError> {
     let dir = dir.canonicalize().map_err(|source| ShimError::Folder(dir.to_owned(), source))?;
     let folder_error = |source| ShimError::Folder(dir.clone(), source);
     let lock = OpenOptions::new()
@@ -204,18 +213,19 @@ fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
     unistd::chdir("/").map_err(ShimError::Detach)?;
     supervise::block_signals().map_err(ShimError::Detach)?;
     process::enter_network(&dir).map_err(ShimError::Network)?;
+    let hub = container::open_hub(&dir).map_err(ShimError::Network)?;
     record::reserve(&dir)?;
     swell_system::crash::point("shim::before_pid");
     record::write_process(&dir.join(SHIM_PID_FILE), unistd::getpid())?;
     io::stdout().write_all(READY_LINE.as_bytes()).and_then(|()| io::stdout().flush()).ok();
     detach_stdio().map_err(ShimError::Detach)?;
-    Ok((dir, lock))
+    Ok((dir, lock, hub))
 }
 
 /// Runs the command and cleans up. From here on, every failure goes into the exit record.
-fn run(dir: &Path, secrets: &ShimSecrets) -> Result<(), RecordError> {
+fn run(dir: &Path, secrets: &ShimSecrets, hub: Option<&Hub>) -> Result<(), RecordError> {
     let record = match ShimSpec::read(dir) {
-        Ok(spec) => supervise::run(dir, &spec, secrets),
+        Ok(spec) => supervise::run(dir, &spec, secrets, hub),
         Err(error) => ExitRecord::not_started(Failure {
             what: "read spec.json".to_owned(),
             why: chain(&error),

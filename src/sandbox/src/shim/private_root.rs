@@ -3,12 +3,12 @@
 //! therefore absent.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io,
     os::{
         fd::{AsRawFd, FromRawFd},
-        unix::fs::symlink,
+        unix::fs::{PermissionsExt as _, lchown, symlink},
     },
     path::{Path, PathBuf},
 };
@@ -19,12 +19,12 @@ use nix::{
     fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2},
     mount::{MntFlags, MsFlags, mount, umount2},
     sys::stat::{Mode, umask},
-    unistd::{chdir, getpid, getppid, pivot_root},
+    unistd::{chdir, getpid, getppid, pivot_root, ttyname},
 };
 
 use super::{
     credentials::Identity,
-    first_data, image_root,
+    first_data, image_root, kernel_files,
     layer::{OVER_IMAGE, OVER_RELEASE},
     root_parts::RootParts,
     secrets::{SECRETS_FOLDER, ShimSecrets},
@@ -44,18 +44,17 @@ const SYSTEM: &[&str] = &[
 /// Paths that every instance sees read-only, even with an image.
 #[rustfmt::skip]
 const KERNEL: &[&str] = &[
-    "/sys", "/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom",
+    "/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty",
     // These must be read-only, because root can write to them without any capability.
     "/proc/sys", "/proc/sysrq-trigger",
 ];
-/// Empty, writable directories. They are in memory and count toward the instance's memory limit.
-const TEMPORARY: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
-const LINKS: [(&str, &str); 4] = [
-    ("dev/fd", "/proc/self/fd"),
-    ("dev/stdin", "/proc/self/fd/0"),
-    ("dev/stdout", "/proc/self/fd/1"),
-    ("dev/stderr", "/proc/self/fd/2"),
-];
+/// Directories in which every user may write. They are part of the writable layer.
+const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
+/// What an image finds in `/proc/1`, although its command is another process.
+const OF_FIRST_PROCESS: [&str; 8] =
+    ["cgroup", "cmdline", "comm", "cwd", "environ", "exe", "fd", "limits"];
+/// The group of terminals in an image.
+const TTY_GID: u32 = 5;
 const WHOLE_TREE: u32 = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE) as u32;
 const NONE: Option<&str> = None;
 
@@ -65,7 +64,10 @@ enum Content {
     Tree(File),
     /// Like `Tree`, but skipped if an image already has something at the path.
     Alias(File),
+    /// An empty directory in memory, for an instance without a layer.
     Temporary,
+    /// All of `/dev` but the devices of the host.
+    Dev,
     Hidden,
     /// The directory that is already at the path, with these empty files laid over it.
     Placeholders(Vec<PathBuf>),
@@ -94,15 +96,19 @@ impl NewRoot<'_> {
 
         let mut contents = self.contents()?;
         let data = self.data_trees(&self.process.mounts)?;
-        let network_files = self.network_files()?;
         if let Some(layer) = &self.parts.layer {
             attach(&layer.mount, self.scratch).map_err(failed("mount a layer on", self.scratch))?;
         }
+        let network_files = self.network_files()?;
+        self.add_temporary(&mut contents)?;
+        self.add_sys(&mut contents)?;
         let release = self.add_release(&mut contents)?;
         self.switch_root().map_err(failed("replace", root))?;
 
         // These steps run while no host path is mounted.
+        self.open_temporary_of_image();
         self.fill_empty_data(&data, release)?;
+        let files = self.take_files()?;
         self.write_secrets(secrets).map_err(failed("fill", Path::new(SECRETS_FOLDER)))?;
 
         // Parents come first, so that a longer path overrides a shorter one.
@@ -113,7 +119,7 @@ impl NewRoot<'_> {
         self.place_all(network_files)?;
         self.name_user()?;
         // Root reads no file from here on, because data may now hide any of them.
-        self.mount_data(&data)?;
+        self.mount_data(&data, &files)?;
 
         // Mount /proc last, because a symlink in the image to /proc/1/root would lead root back to
         // the host's files.
@@ -131,10 +137,15 @@ impl NewRoot<'_> {
             .map_err(failed("make read-only", root))
     }
 
-    /// The temporary directories, and what the instance sees of the host.
+    /// The devices, and what the instance sees of the host.
     fn contents(&self) -> Result<Vec<(PathBuf, Content)>, FileError> {
         let process = self.process;
-        let mut contents = Vec::from(TEMPORARY.map(|path| (path.into(), Content::Temporary)));
+        let mut contents = vec![("/dev".into(), Content::Dev)];
+        // The terminal of `swell run` is one of the host's, and programs look for its name in /dev.
+        if let Ok(terminal) = ttyname(io::stdin()) {
+            let tree = read_only(&terminal).map_err(failed("open", &terminal))?;
+            contents.push(("/dev/console".into(), Content::Tree(tree)));
+        }
         let of_host: &[&str] = if process.image.is_none() { SYSTEM } else { &[] };
         let system = of_host.iter().chain(KERNEL).map(PathBuf::from).filter(|path| path.exists());
         for path in system.chain(process.read_only.iter().cloned()) {
@@ -147,6 +158,13 @@ impl NewRoot<'_> {
             contents.push(("/etc".into(), Content::Placeholders(files)));
         }
 
+        let masked = if process.image.is_some() { kernel_files::MASKED } else { &[] };
+        for path in masked.iter().map(Path::new).filter(|path| path.exists()) {
+            let null = || read_only(Path::new("/dev/null")).map_err(failed("hide", path));
+            let cover = if path.is_dir() { Content::Hidden } else { Content::Tree(null()?) };
+            // A grant of the same path comes later, and so lies on top.
+            contents.insert(0, (path.to_owned(), cover));
+        }
         contents.extend(process.hidden.iter().map(|path| (path.clone(), Content::Hidden)));
         for (path, tree) in self.data_trees(&process.writable)? {
             contents.push((path, Content::Tree(tree)));
@@ -157,10 +175,74 @@ impl NewRoot<'_> {
     fn network_files(&self) -> Result<Vec<(PathBuf, Content)>, FileError> {
         let mut files = Vec::new();
         for (path, source) in self.process.network.iter().flat_map(|network| &network.files) {
-            let tree = read_only(source).map_err(failed("open", source))?;
-            files.push((path.clone(), Content::Tree(tree)));
+            let tree = match self.parts.editable.iter().find(|file| file.path == *path) {
+                Some(file) => copy_mounts(&self.scratch.join(&file.name), ResolveFlag::empty(), 0),
+                None => read_only(source),
+            };
+            files.push((path.clone(), Content::Tree(tree.map_err(failed("open", source))?)));
         }
         Ok(files)
+    }
+
+    /// Adds the temporary directories of an instance without an image.
+    fn add_temporary(&self, contents: &mut Vec<(PathBuf, Content)>) -> Result<(), FileError> {
+        if self.process.image.is_some() {
+            return Ok(());
+        }
+        for (number, path) in TEMPORARY.into_iter().enumerate() {
+            let folder = self.scratch.join(format!("temporary-{number}"));
+            let content = match self.parts.layer {
+                Some(_) => fs::create_dir(&folder)
+                    .and_then(|()| open_to_all(&folder))
+                    .and_then(|()| copy_mounts(&folder, ResolveFlag::empty(), 0))
+                    .map(Content::Tree)
+                    .map_err(failed("create", Path::new(path)))?,
+                None => Content::Temporary,
+            };
+            contents.insert(0, (path.into(), content));
+        }
+        Ok(())
+    }
+
+    /// An image keeps its own temporary directories, with their files. They are created if it lacks
+    /// them, because `HOME` may be there. An image that has a file in their place goes without.
+    fn open_temporary_of_image(&self) {
+        if self.process.image.is_none() {
+            return;
+        }
+        let (uid, gid) = self.owner_of_system();
+        for path in TEMPORARY.map(Path::new) {
+            if fs::create_dir(path).is_ok() {
+                lchown(path, Some(uid), Some(gid)).ok();
+            }
+            if path.is_dir() {
+                open_to_all(path).ok();
+            }
+        }
+    }
+
+    /// Adds a `/sys` of its own for an image, and otherwise the host's.
+    fn add_sys(&self, contents: &mut Vec<(PathBuf, Content)>) -> Result<(), FileError> {
+        let mut source = PathBuf::from("/sys");
+        if self.process.image.is_some() {
+            let own = self.scratch.join("sys");
+            match kernel_files::mount_sys(&own) {
+                Ok(()) => source = own,
+                Err(error) => tracing::warn!(%error, "failed to mount /sys, using the host's"),
+            }
+        }
+        let tree = read_only(&source).map_err(failed("open", &source))?;
+        contents.insert(0, ("/sys".into(), Content::Tree(tree)));
+        Ok(())
+    }
+
+    /// The user and the group that own what the shim adds to the root.
+    fn owner_of_system(&self) -> (u32, u32) {
+        match self.own.image {
+            Some(ids) => (ids.host_uid(0), ids.host_gid(0)),
+            None if self.process.image.is_some() => (self.own.uid, self.own.gid),
+            None => (0, 0),
+        }
     }
 
     fn data_trees(&self, sources: &BTreeMap<PathBuf, PathBuf>) -> Result<Trees, FileError> {
@@ -288,13 +370,57 @@ impl NewRoot<'_> {
         Ok(())
     }
 
-    /// Also creates the directories that an image's configuration names.
-    fn mount_data(&self, data: &Trees) -> Result<(), FileError> {
-        for (path, tree) in data {
-            let mounted = self.own.create_folders(path).and_then(|()| attach(tree, path));
-            mounted.map_err(failed("mount data at", path))?;
+    /// Detaches the image's mounted files, and hides the directory in which the image holds them.
+    fn take_files(&self) -> Result<Trees, FileError> {
+        let files = Vec::from_iter(self.process.image.iter().flat_map(|image| &image.files));
+        let mut trees = Trees::new();
+        for (path, source) in &files {
+            let tree = copy_mounts(source, ResolveFlag::RESOLVE_NO_SYMLINKS, 0);
+            let tree = tree.map_err(failed("open", source))?;
+            trees.insert(self.cwd.join(path).components().collect(), tree);
         }
+        if let Some((_, source)) = files.first() {
+            let top = PathBuf::from_iter(source.components().take(2));
+            mount_new("tmpfs", &top, "mode=0").map_err(failed("hide", &top))?;
+        }
+        Ok(trees)
+    }
 
+    /// The mount point may be in the data, where nothing may belong to the target's root.
+    fn mount_file(&self, tree: &File, path: &Path) -> io::Result<()> {
+        let is_directory = tree.metadata()?.is_dir();
+        if path.exists() && path.is_dir() != is_directory {
+            let kind = if is_directory { "file" } else { "directory" };
+            return Err(io::Error::other(format!("the image has a {kind} there")));
+        }
+        first_data::create_files_as(self.own.uid, self.own.gid)?;
+        let mounted = attach(tree, path);
+        first_data::create_files_as(0, 0).and(mounted)
+    }
+
+    /// Also creates the directories that an image's configuration names.
+    fn mount_data(&self, data: &Trees, files: &Trees) -> Result<(), FileError> {
+        // Data may lie within a directory of the commit, and a file of the commit within the data.
+        // So parents come first, and files stay writable until all mount points exist.
+        for path in BTreeSet::from_iter(data.keys().chain(files.keys())) {
+            if let Some(tree) = data.get(path) {
+                let mounted = self.own.create_folders(path).and_then(|()| attach(tree, path));
+                mounted.map_err(failed("mount data at", path))?;
+            }
+            if let Some(tree) = files.get(path) {
+                self.mount_file(tree, path).map_err(failed("mount `files` at", path))?;
+            }
+        }
+        self.create_declared_folders(data)?;
+        for (path, tree) in files {
+            let closed =
+                change_mounts(tree, libc::AT_EMPTY_PATH as u32, libc::MOUNT_ATTR_RDONLY, None);
+            closed.map_err(io::Error::from).map_err(failed("make read-only", path))?;
+        }
+        Ok(())
+    }
+
+    fn create_declared_folders(&self, data: &Trees) -> Result<(), FileError> {
         let Some(image) = &self.process.image else { return Ok(()) };
         // A new directory in the data would keep a database from initializing it.
         for volume in &image.volumes {
@@ -314,12 +440,14 @@ impl NewRoot<'_> {
         }
         mount_new("proc", proc, "")?;
 
-        // Hide process 1, which lists the host's mounts. Images log to /proc/1/fd/1, and expect
-        // the command's descriptors there.
+        // Hide process 1, which lists the host's mounts. Images expect the command there: they log
+        // to /proc/1/fd/1, and their cron jobs read /proc/1/environ.
         let command = getpid().as_raw();
         if command != 1 {
             mount_new("tmpfs", &proc.join("1"), "mode=555")?;
-            symlink(format!("../{command}/fd"), proc.join("1/fd"))?;
+            for name in OF_FIRST_PROCESS {
+                symlink(format!("../{command}/{name}"), proc.join("1").join(name))?;
+            }
         }
         Ok(())
     }
@@ -334,10 +462,10 @@ impl NewRoot<'_> {
         match content {
             Content::Alias(_) if path.symlink_metadata().is_ok() => Ok(()),
             Content::Tree(tree) | Content::Alias(tree) => attach(tree, path),
-            Content::Temporary => {
-                let uid = self.own.image.map_or(0, |ids| ids.host_uid(0));
-                let gid = self.own.image.map_or(0, |ids| ids.host_gid(0));
-                mount_new("tmpfs", path, &format!("mode=1777,uid={uid},gid={gid}"))
+            Content::Temporary => mount_new("tmpfs", path, "mode=1777"),
+            Content::Dev => {
+                let group = self.own.image.map_or(self.own.gid, |ids| ids.host_gid(TTY_GID));
+                kernel_files::mount_dev(path, self.owner_of_system(), group)
             }
             Content::Hidden if path.is_dir() => mount_new("tmpfs", path, "mode=755"),
             Content::Hidden if path.exists() => {
@@ -366,12 +494,16 @@ fn lay_over(folder: &Path, files: &[PathBuf]) -> io::Result<()> {
     mount_new("overlay", folder, &format!("lowerdir={}:{}", top.display(), folder.display()))
 }
 
-/// Creates the directories and links that every root has.
+/// Creates the directories that every root has.
 fn furnish(root: &Path) -> io::Result<()> {
-    for name in ["dev", "proc", "run", "sys", "tmp", "var"] {
+    for name in ["dev", "proc", "run", "sys", "var"] {
         fs::create_dir_all(root.join(name))?;
     }
-    LINKS.into_iter().try_for_each(|(link, target)| symlink(target, root.join(link)))
+    Ok(())
+}
+
+fn open_to_all(folder: &Path) -> io::Result<()> {
+    fs::set_permissions(folder, fs::Permissions::from_mode(0o1777))
 }
 
 /// Mounts a copy of the file at `path` with one added line.
@@ -380,7 +512,7 @@ fn add_line(path: &Path, copy: &Path, line: &str) -> io::Result<()> {
     attach(&read_only(copy)?, path)
 }
 
-fn mount_new(kind: &str, path: &Path, options: &str) -> io::Result<()> {
+pub(super) fn mount_new(kind: &str, path: &Path, options: &str) -> io::Result<()> {
     fs::create_dir_all(path)?;
     Ok(mount(Some(kind), path, Some(kind), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some(options))?)
 }
@@ -410,6 +542,11 @@ pub(super) fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) ->
 }
 
 fn set_attributes(tree: &File, attributes: u64, ids: Option<&File>) -> nix::Result<()> {
+    change_mounts(tree, WHOLE_TREE, attributes, ids)
+}
+
+/// Sets `attributes` on the mounts that the `AT_` flags in `reach` select.
+fn change_mounts(tree: &File, reach: u32, attributes: u64, ids: Option<&File>) -> nix::Result<()> {
     let change = libc::mount_attr {
         attr_set: attributes,
         attr_clr: 0,
@@ -424,7 +561,7 @@ fn set_attributes(tree: &File, attributes: u64, ids: Option<&File>) -> nix::Resu
             libc::SYS_mount_setattr,
             tree.as_raw_fd(),
             c"".as_ptr(),
-            WHOLE_TREE,
+            reach,
             &raw const change,
             size_of_val(&change),
         )

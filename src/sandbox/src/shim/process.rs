@@ -13,13 +13,17 @@ use std::{
 use nix::{
     errno::Errno,
     sched::{CloneFlags, setns, unshare},
-    sys::wait::{WaitStatus, waitpid},
-    unistd::{ForkResult, fork},
+    sys::{
+        stat::{Mode, umask},
+        wait::{WaitStatus, waitpid},
+    },
+    unistd::{ForkResult, fork, gethostname, sethostname},
 };
 
 use super::{
     child::{self, Child},
     credentials::Credentials,
+    editable_files,
     filters::{self, Binding},
     init::{Init, NewNamespace},
     private_root::NewRoot,
@@ -64,8 +68,8 @@ pub(super) fn start(
             "create what is missing on this target, or correct `user` and the agent's `[policy]`"
                 .to_owned(),
     })?;
-    let env =
-        with_variables(child::environment(spec, &credentials.variables()), secrets.env.clone());
+    take_host_name(process).map_err(unsupported("set its host name"))?;
+    let env = with_variables(environment(spec, process, &credentials), secrets.env.clone());
 
     let parts = RootParts::create(dir, process, credentials.identity())
         .map_err(unsupported("create its writable layer and its user namespace"))?;
@@ -107,7 +111,38 @@ pub(super) fn start(
     if let Some(layer) = parts.layer {
         layer.keep(dir);
     }
+    editable_files::keep_current(parts.editable);
     Ok(Child { init, ..child })
+}
+
+fn host_name(process: &ProcessSpec) -> Option<&str> {
+    process.network.as_ref()?.host_name.as_deref()
+}
+
+/// Gives the shim, and so its command, the instance's host name. Under the agent's unit of version
+/// 0.2.0 that is forbidden, and the instance keeps the machine's name.
+fn take_host_name(process: &ProcessSpec) -> io::Result<()> {
+    let Some(name) = host_name(process) else { return Ok(()) };
+    match unshare(CloneFlags::CLONE_NEWUTS) {
+        Err(Errno::EPERM | Errno::EINVAL) => Ok(()),
+        unshared => Ok(unshared.and_then(|()| sethostname(name))?),
+    }
+}
+
+/// The command's variables. Servers such as that of Next.js listen on `HOSTNAME`, so it is set only
+/// where it leads to the instance's address.
+fn environment(
+    spec: &ShimSpec,
+    process: &ProcessSpec,
+    credentials: &Credentials,
+) -> Vec<(String, String)> {
+    let mut defaults = credentials.variables().to_vec();
+    if let Some(name) = host_name(process)
+        && gethostname().is_ok_and(|present| present == name)
+    {
+        defaults.push(("HOSTNAME", name));
+    }
+    child::environment(spec, &defaults)
 }
 
 fn unsupported(what: &str) -> impl FnOnce(io::Error) -> Failure {
@@ -144,6 +179,8 @@ pub(super) fn join(
     let namespaces = [
         (open("net")?, CloneFlags::CLONE_NEWNET),
         (open("ipc")?, CloneFlags::CLONE_NEWIPC),
+        (open("uts")?, CloneFlags::CLONE_NEWUTS),
+        (open("cgroup")?, CloneFlags::CLONE_NEWCGROUP),
         (open("mnt")?, CloneFlags::CLONE_NEWNS),
     ];
     if let Some(processes) = open("pid")? {
@@ -163,7 +200,7 @@ pub(super) fn join(
         namespace.map_or(Ok(()), |namespace| setns(namespace, kind)).map_err(not_joined)?;
     }
     let env = with_variables(
-        child::environment(spec, &credentials.variables()),
+        environment(spec, process, &credentials),
         variables_in(Path::new(SECRETS_FOLDER)),
     );
     confine(spec, process, &credentials, users.as_ref(), Binding::Nothing)?;
@@ -182,7 +219,7 @@ fn other_namespace(pid: i32, kind: &str) -> io::Result<Option<File>> {
 }
 
 /// Returns in a new child in the process `namespace`. This process exits with the child's status.
-fn continue_in(namespace: &File) -> nix::Result<()> {
+pub(super) fn continue_in(namespace: &File) -> nix::Result<()> {
     setns(namespace, CloneFlags::CLONE_NEWPID)?;
     // SAFETY: this process has one thread, so the child may do anything that the parent may.
     let ForkResult::Parent { child } = unsafe { fork() }? else { return Ok(()) };
@@ -207,11 +244,16 @@ fn confine(
     let marked =
         unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
     Errno::result(marked).map_err(|errno| format!("closing descriptors: {errno}"))?;
+    umask(Mode::from_bits_truncate(0o022));
     child::limit_open_files(spec.limits.nofile)?;
     credentials.share_output().map_err(|errno| format!("sharing the output: {errno}"))?;
     credentials.enter(users).map_err(|errno| format!("entering the user namespace: {errno}"))?;
 
     let binding = if process.network.is_some() { Binding::Anything } else { on_host };
-    filters::install(&process.syscalls, binding)?;
+    let mut granted = process.syscalls.clone();
+    if process.image.is_some() {
+        granted.extend(filters::calls_of_images());
+    }
+    filters::install(&granted, binding)?;
     credentials.assume()
 }

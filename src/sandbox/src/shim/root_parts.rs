@@ -12,6 +12,7 @@ use std::{
 
 use super::{
     credentials::Identity,
+    editable_files::EditableFile,
     image_users::ImageUser,
     layer::NewLayer,
     spec::{ProcessSpec, ServiceImage},
@@ -28,6 +29,8 @@ pub(super) struct RootParts {
     pub release_ids: Option<File>,
     /// By the host's path of the data directory.
     pub data_ids: BTreeMap<PathBuf, File>,
+    /// The network's files, if the instance has a root who may change them.
+    pub editable: Vec<EditableFile>,
 }
 
 impl RootParts {
@@ -44,6 +47,9 @@ impl RootParts {
         }
 
         let Some(ids) = own.image else { return Ok(parts) };
+        if let Some((network, layer)) = process.network.as_ref().zip(parts.layer.as_ref()) {
+            parts.editable = EditableFile::create_all(network, &layer.mount, ids)?;
+        }
         for source in process.writable.values().chain(process.mounts.values()) {
             if !parts.data_ids.contains_key(source) {
                 let namespace = ids.namespace_of_data(source.symlink_metadata()?.uid())?;

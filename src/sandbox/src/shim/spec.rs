@@ -97,6 +97,23 @@ pub struct ContainerSpec {
     /// Makes the container one for a step of a Dockerfile. It needs an image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<StepSpec>,
+    /// Makes the container one of several that work together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<Membership>,
+}
+
+/// The place of a container among others that reach each other, and that share their limits.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Membership {
+    /// The path of the group's [`crate::hub::Hub`]. It is opened once, before the shim reports that
+    /// it is ready.
+    pub hub: PathBuf,
+    /// The container's number, which gives its address.
+    pub member: u8,
+    /// Limits of the parent control group, which has only the members.
+    /// [`ContainerSpec::shared_limits`] then apply to the control group above that.
+    pub limits: Limits,
 }
 
 /// An OCI image as the root of a container.
@@ -145,6 +162,7 @@ impl ContainerSpec {
             shared_limits: None,
             egress: None,
             step: None,
+            group: None,
         }
     }
 }
@@ -218,8 +236,12 @@ pub struct PrivateNetwork {
     /// A file that refers to the namespace. It is opened once, before the shim reports that it is
     /// ready.
     pub namespace: PathBuf,
-    /// Read-only files such as `/etc/resolv.conf`, each with its path on the host.
+    /// Files such as `/etc/resolv.conf`, each with its path on the host. The instance sees their
+    /// changes, and never writes to them.
     pub files: BTreeMap<PathBuf, PathBuf>,
+    /// The instance's host name. Without it, the instance has the machine's.
+    #[serde(default)]
+    pub host_name: Option<String>,
 }
 
 /// An OCI image as the root of an instance.
@@ -238,6 +260,10 @@ pub struct ServiceImage {
     /// Directories that are created if the image lacks them.
     #[serde(default)]
     pub volumes: Vec<PathBuf>,
+    /// Paths of the instance that show another path of the image, read-only. A relative one begins
+    /// at the working directory.
+    #[serde(default)]
+    pub files: BTreeMap<PathBuf, PathBuf>,
 }
 
 /// The user that an instance runs as.

@@ -34,6 +34,7 @@ use super::{
 };
 use crate::{
     cgroup::{Cgroup, CgroupError, Usage},
+    hub::Hub,
     spool::{FRAME_BYTES_MAX, SpoolWriter, Stream},
 };
 use swell_system::{error_chain::chain, files::failed};
@@ -59,11 +60,21 @@ fn handled_signals() -> SigSet {
 
 /// Runs the command of `spec` to completion. Every outcome, including a failed start, is in the
 /// returned record.
-pub(super) fn run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> ExitRecord {
-    try_run(dir, spec, secrets).unwrap_or_else(ExitRecord::not_started)
+pub(super) fn run(
+    dir: &Path,
+    spec: &ShimSpec,
+    secrets: &ShimSecrets,
+    hub: Option<&Hub>,
+) -> ExitRecord {
+    try_run(dir, spec, secrets, hub).unwrap_or_else(ExitRecord::not_started)
 }
 
-fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRecord, Failure> {
+fn try_run(
+    dir: &Path,
+    spec: &ShimSpec,
+    secrets: &ShimSecrets,
+    hub: Option<&Hub>,
+) -> Result<ExitRecord, Failure> {
     swell_system::crash::point("shim::before_spool");
     let spool = SpoolWriter::create(dir, spec.output).map_err(|error| Failure {
         what: format!("create the output file in {}", dir.display()),
@@ -90,7 +101,7 @@ fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRec
     let started = Instant::now();
     let mut child = match (&spec.kind, &cgroup) {
         (Isolation::Container(container), Some(_)) => {
-            container::start(dir, spec, container, secrets)?
+            container::start(dir, spec, container, secrets, hub)?
         }
         (Isolation::Process(process), Some(cgroup)) => {
             process::start(dir, spec, process, cgroup, secrets)?
@@ -127,10 +138,13 @@ fn create_cgroup(dir: &Path, spec: &ShimSpec) -> Result<Cgroup, CgroupError> {
     std::fs::write(&claim, "").map_err(failed("claim the control group in", &claim))?;
     cgroup.create()?;
     // Set the parent's limits every time, because the parent group is removed with its last child.
-    if let Isolation::Container(container) = &spec.kind
-        && let Some(shared) = &container.shared_limits
-    {
-        cgroup.parent()?.limit(shared)?;
+    if let Isolation::Container(container) = &spec.kind {
+        let of_group = container.group.as_ref().map(|group| &group.limits);
+        let mut above = cgroup.clone();
+        for limits in of_group.into_iter().chain(&container.shared_limits) {
+            above = above.parent()?;
+            above.limit(limits)?;
+        }
     }
     cgroup.limit(&spec.limits)?;
     Ok(cgroup)

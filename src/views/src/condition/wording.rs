@@ -140,6 +140,10 @@ fn of_warning(service: &str, warning: &InstanceWarning, targets: &str) -> Wordin
              a restart empties the layer",
         ),
         InstanceWarning::NoProcessNamespace => reduced_isolation(targets),
+        InstanceWarning::MemoryKills(_) => Wording::new(
+            format!("Service {service} ran out of memory on {targets}"),
+            "raise its `limits.memory`, or make it use less",
+        ),
     }
 }
 

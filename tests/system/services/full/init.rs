@@ -5,26 +5,26 @@ use super::*;
 use crate::harness::{copy, example};
 
 /// Serves the project that `make` puts into its repository, and asserts that `path` has `content`.
-/// Returns what `swell init` said.
-fn assert_served(make: impl FnOnce(&Shop, &Repo), path: &str, content: &str) -> (Dev, String) {
+fn assert_served(make: impl FnOnce(&Shop, &Repo), path: &str, content: &str) -> Dev {
     require_root();
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let repo = shop.repo(&[]);
     make(&shop, &repo);
-    let said = crate::services::init::init(&shop, &repo);
+    crate::services::init::init(&shop, &repo);
     let written = fs::read_to_string(repo.path.join("swell.toml")).unwrap();
     repo.write("swell.toml", &crate::network::on_host_network(&written));
     shop.push(&repo);
     assert!(shop.get(path).contains(content), "{}", shop.get(path));
-    (dev, said)
+    dev
 }
 
 #[test]
 fn django_is_served_and_its_early_answers_arrive() {
-    let (dev, said) =
+    let dev =
         assert_served(|_, repo| copy(&example("django"), &repo.path), "/", "Hello from Django");
-    assert!(said.contains("add the host name that your users will type"), "{said}");
+    let file = fs::read_to_string(dev.folder.path().join("shop/swell.toml")).unwrap();
+    assert!(file.contains("env.ALLOWED_HOSTS = \"${domain},"), "{file}");
 
     // Django refuses a POST without its CSRF cookie, and does not read the request's body.
     fs::write(dev.folder.path().join("upload"), vec![b'x'; 5_000_000]).unwrap();

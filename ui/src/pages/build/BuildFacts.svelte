@@ -16,6 +16,10 @@
 
   const digest = $derived(build.release ? build.artifact : undefined);
   const artifact = query(() => (digest ? api.GET("/v1/artifacts/{digest}", { params: { path: { digest } } }) : undefined));
+  const images = $derived([
+    ...(attempt?.built_image ? [{ label: "Image", image: attempt.built_image }] : []),
+    ...Object.entries(attempt?.service_images ?? {}).map(([name, image]) => ({ label: `Image of ${name}`, image })),
+  ]);
 </script>
 
 <Card title="Details">
@@ -52,15 +56,17 @@
       <dt>Release</dt>
       <dd>{build.release}</dd>
     {/if}
-    {#if attempt?.built_image}
-      <dt>Image</dt>
-      <dd>
-        <span class="mono" title={attempt.built_image.digest}>{shortHash(attempt.built_image.digest)}</span>
-        <span class="muted">· {bytes(attempt.built_image.size_bytes)}</span>
-      </dd>
-      {#each Object.entries(attempt.built_image.bases) as [name, digest], place (place)}
-        <dt>Base image</dt>
-        <dd class="truncate" title={digest}>{name}</dd>
+    {#if images.length > 0}
+      {#each images as { label, image } (label)}
+        <dt>{label}</dt>
+        <dd>
+          <span class="mono" title={image.digest}>{shortHash(image.digest)}</span>
+          <span class="muted">· {bytes(image.size_bytes)}</span>
+        </dd>
+        {#each Object.entries(image.bases) as [name, digest], place (place)}
+          <dt>Base image</dt>
+          <dd class="truncate" title={digest}>{name}</dd>
+        {/each}
       {/each}
     {:else if build.artifact}
       <dt>Artifact</dt>

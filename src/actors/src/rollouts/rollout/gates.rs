@@ -13,6 +13,7 @@ use swell_pipeline_file::GateCheck;
 use swell_records::{
     gate::Gate,
     release::{Release, release_key},
+    rollout::Deployment,
     rollout::{QueryError, Rollout, RolloutHead},
     tables::{ReadTables as _, TablesError},
 };
@@ -23,7 +24,7 @@ use swell_rules::{
         query_interval,
     },
 };
-use swell_values::{service::ServiceKey, units::Millis};
+use swell_values::{ids::DeploymentId, service::ServiceKey, units::Millis};
 use swell_wire::interfaces::GateClient;
 
 /// Delay before a comparison is tried again.
@@ -107,7 +108,12 @@ impl Provider<'_> {
             environment: self.rollout.environment.clone(),
             service: service.clone(),
         };
-        let host = release.file.service[service].health.host_of(&key);
+        let id = DeploymentId::new(&key.pipeline, &key.environment);
+        let addresses = Deployment::load(&self.context.node.view(), &id)?.addresses;
+        let mut settings = release.file.service[service].clone();
+        settings.env = release.file.env_of(service, &key.environment);
+        addresses.fill(&id, &release.file, service, &mut settings);
+        let host = settings.health.host_of(&key);
         let instances = instance_addresses::addresses_to_check(
             &self.context.node.view(),
             self.rollout,

@@ -169,3 +169,25 @@ fn ballast_is_for_the_way_back() {
     world.desire(desired(1));
     assert_eq!(may_use(&world), [true, false]);
 }
+
+#[test]
+fn service_without_an_old_instance_serves_while_the_probe_of_another_waits_for_it() {
+    let mut with_proxy = release(1, false);
+    with_proxy.services.insert("proxy".parse().unwrap(), service(Start::Beside, &[3, 4]));
+    let mut world = World::new();
+    world.desire(Desired::Release(Box::new(with_proxy)));
+    world.until_up(2);
+    let since = world.now;
+    world.observed.get_mut(&2).unwrap().process =
+        Process::Up { since, passing_since: None, failures: 1, passed: false, stopping: false };
+    assert!(!world.serving_api(), "it has not proven itself yet");
+
+    world.now = world.reconcile().unwrap();
+    world.reconcile();
+    assert!(world.serving_api() && !world.steps.contains(&Step::Switch));
+
+    // The model refuses to stop an instance that gateways still route to.
+    world.die(2);
+    world.reconcile();
+    assert_eq!(world.journal.instance(1).map(|api| api.role), Some(Role::Leaving));
+}

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use swell_sandbox::spool::{OutputPolicy, SPOOL_FILE, SpoolWriter, Stream};
 use swell_values::units::Millis;
-use swell_wire::service_logs::LogFilter;
+use swell_wire::service_logs::{LOG_LINE_BYTES_MAX, LogFilter};
 
 use super::*;
 
@@ -124,7 +124,7 @@ fn filter_covers_running_and_ended_processes() {
 #[test]
 fn pages_are_bounded_whatever_is_printed() {
     let target = Target::new();
-    let mut web = target.spool("web-1", 1 << 20);
+    let mut web = target.spool("web-1", 4 << 20);
     web(1, &[0xff; 10 * LOG_LINE_BYTES_MAX]);
     web(1, &[b'\n'; 2000]);
     let mut scan = LogScan::default();
@@ -141,17 +141,20 @@ fn pages_are_bounded_whatever_is_printed() {
 }
 
 #[test]
-fn long_line_is_split_between_characters_and_searched_as_a_whole() {
+fn long_line_is_kept_whole_and_a_longer_one_is_split_between_characters_into_marked_parts() {
     let target = Target::new();
-    let line = format!("x{}needle{}", "é".repeat(LOG_LINE_BYTES_MAX / 2 - 2), "€".repeat(9000));
-    target.spool("web-1", 1 << 20)(1, format!("{line}\n").as_bytes());
+    let long = "é".repeat(10_000);
+    let longer = format!("x{}needle", "é".repeat(LOG_LINE_BYTES_MAX / 2));
+    target.spool("web-1", 1 << 20)(1, format!("{long}\n{longer}\n").as_bytes());
 
     let all = target.filtered(LogFilter::default());
-    assert!(all.texts.iter().all(|piece| !piece.contains("needle")));
-    assert_eq!((all.texts.concat(), all.gaps), (line, [LogGap::SplitLine].into()));
+    assert_eq!(all.texts[0], long);
+    assert_eq!((all.texts[1..].concat(), all.gaps), (longer, [LogGap::SplitLine].into()));
+    let page = target.page(&LogScan::default(), 2, Instant::now() + Duration::from_secs(60));
+    assert_eq!(Vec::from_iter(page.lines.iter().map(|line| line.is_partial)), [false, true]);
+
     let found = target.filtered(search("needle"));
-    assert!(matches!(&found.texts[..], [part] if part.contains("needle")));
-    assert_eq!(found.gaps, [LogGap::CutLine].into());
+    assert_eq!((found.texts, found.gaps), (vec!["éneedle".to_owned()], [LogGap::CutLine].into()));
 }
 
 #[test]

@@ -22,6 +22,7 @@ use swell_api::{
     traffic::domain::{AddDomain, DomainView},
 };
 use swell_client::{Client, api};
+use swell_init::GivenVariables;
 use swell_pipeline_file::PipelineFile;
 
 /// How long the lookup of a name may take.
@@ -38,13 +39,19 @@ pub struct Address<'a> {
 }
 
 impl Address<'_> {
-    /// The domain, if it leads to the deployment already. Fails if it leads elsewhere.
-    pub async fn existing(&self, client: &Client) -> Result<Option<DomainView>> {
+    /// Fails if the domain leads to another deployment, or to another service than `service`.
+    pub async fn check(&self, client: &Client, service: Option<&str>) -> Result<()> {
+        self.existing(client, service).await.map(drop)
+    }
+
+    /// The same, but returns the domain if it exists.
+    async fn existing(&self, client: &Client, service: Option<&str>) -> Result<Option<DomainView>> {
         let Some(domain) = checks::found(client.send(api::get_domain(self.domain)).await)? else {
             return Ok(None);
         };
         let deployment = format!("{}/{}/", self.pipeline, self.environment);
-        if domain.service.as_ref().is_some_and(|service| service.starts_with(&deployment)) {
+        let present = domain.service.as_ref().and_then(|key| key.strip_prefix(&deployment));
+        if present.is_some_and(|present| service.is_none_or(|wanted| wanted == present)) {
             return Ok(Some(domain));
         }
         let why = format!("the domain {} leads to {}", domain.domain, domain.leads_to);
@@ -64,7 +71,7 @@ impl Address<'_> {
         let service = format!("{}/{}/{service}", self.pipeline, self.environment);
         let no_certificate = certificate.no_cert;
         let authority = certificate.authority()?;
-        let existing = self.existing(client).await?;
+        let existing = self.existing(client, None).await?;
         if let Some(domain) = &existing
             && is_settled(domain, authority.is_some())
         {
@@ -131,18 +138,53 @@ pub fn public_services(file: &PipelineFile) -> Vec<String> {
     public.into_iter().map(|(name, _)| name.to_string()).collect()
 }
 
+/// Makes the `named` service public, and returns it. If none is named and none is public, the user
+/// may choose one.
+pub fn publish(
+    edited: &mut GivenVariables,
+    mut named: Option<String>,
+    may_ask: bool,
+) -> Result<Option<String>> {
+    let internal = internal_services(&edited.file);
+    if named.is_none()
+        && may_ask
+        && public_services(&edited.file).is_empty()
+        && !internal.is_empty()
+    {
+        eprintln!("All services are internal. Which one may anybody on the internet reach?");
+        named = Some(choose::pick(&internal, none_is_public(&edited.file))?);
+    }
+    if let Some(name) = &named {
+        let failed = |why| Failure::usage(format!("failed to publish {name}: {why}"));
+        edited.publish(name).map_err(failed)?;
+    }
+    Ok(named)
+}
+
+fn internal_services(file: &PipelineFile) -> Vec<String> {
+    let internal = file.service.iter().filter(|(_, it)| it.speaks_http() && it.proxy.internal);
+    internal.map(|(name, _)| name.to_string()).collect()
+}
+
+fn none_is_public(file: &PipelineFile) -> Failure {
+    let hint = match internal_services(file).join(" or ") {
+        names if names.is_empty() => "leave out --domain, or give a service `ports.http`".into(),
+        names => format!("to let anybody reach a service, add --publish {names}"),
+    };
+    Failure::usage("the pipeline file has no public service with a port").hint(hint)
+}
+
 /// The service that gets the domain: the only public one, or `web`, or the user's choice.
 pub fn service_for_domain(file: &PipelineFile, may_ask: bool) -> Result<String> {
     let services = public_services(file);
     match services.as_slice() {
-        [] => Err(Failure::usage("the pipeline file has no public service with a port")
-            .hint("leave out --domain, or give a service `ports.http`")),
+        [] => Err(none_is_public(file)),
         [only] => Ok(only.clone()),
         several if several.iter().any(|name| name == "web") => Ok("web".to_owned()),
         several => {
             let why = format!("the domain could lead to any of {}", several.join(", "));
             let failure = Failure::new(Exit::Usage, "ambiguous", why)
-                .hint("leave out --domain, and run `swell domain add` afterward");
+                .hint("choose one with --publish SERVICE");
             if may_ask { choose::pick(several, failure) } else { Err(failure) }
         }
     }
@@ -170,7 +212,8 @@ async fn warn_of_dns(context: &Context, host: &str) {
     context.output.warn(format!("{host} points at {first}; check that this leads to a gateway"));
 }
 
-async fn lookup(host: &str) -> Vec<IpAddr> {
+/// The addresses of `host`. None if the lookup fails.
+pub async fn lookup(host: &str) -> Vec<IpAddr> {
     let host = host.trim_matches(['[', ']']);
     match tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await {
         Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),

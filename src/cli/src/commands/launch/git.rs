@@ -107,12 +107,16 @@ impl WorkTree {
         Ok(entries.iter().filter_map(|entry| entry.get(3..)).map(str::to_owned).collect())
     }
 
-    /// Makes the first commit, and the repository if there is none. Returns what it left out.
-    pub fn commit_all(&self, author: &str) -> Result<Vec<String>> {
+    /// Makes the first commit, and the repository if there is none. Returns what it left out,
+    /// which includes the `private` files.
+    pub fn commit_all(&self, author: &str, private: &[PathBuf]) -> Result<Vec<String>> {
         if !self.is_repository() {
             self.git(&["init", "--quiet", "--initial-branch", FIRST_BRANCH])?;
         }
-        self.exclude_private_files()?;
+        self.exclude(PRIVATE_FILES)?;
+        for pattern in private.iter().filter_map(|file| self.pattern_of(file)) {
+            self.exclude(&pattern)?;
+        }
 
         let ignored = ["ls-files", "-z", "--ignored", "--exclude-standard"];
         if !self.paths(&[&ignored[..], &["--cached"]].concat())?.is_empty() {
@@ -124,16 +128,24 @@ impl WorkTree {
         self.paths(&[&ignored[..], &["--others", "--directory"]].concat())
     }
 
-    /// Excludes the files from this clone, so that a later `git add` leaves them out too.
-    fn exclude_private_files(&self) -> Result<()> {
+    /// The line of an ignore file that matches only `file`. None if that is outside the repository.
+    fn pattern_of(&self, file: &Path) -> Option<String> {
+        let file = file.canonicalize().ok()?;
+        let path = file.strip_prefix(self.root.canonicalize().ok()?).ok()?.to_string_lossy();
+        let escaped = |c: char| if "\\*?[ ".contains(c) { format!("\\{c}") } else { c.to_string() };
+        Some(format!("/{}\n", path.chars().map(escaped).collect::<String>()))
+    }
+
+    /// Excludes files from this clone, so that a later `git add` leaves them out too.
+    fn exclude(&self, patterns: &str) -> Result<()> {
         let path = self.root.join(self.git(&["rev-parse", "--git-path", "info/exclude"])?);
-        if fs::read_to_string(&path).is_ok_and(|text| text.contains(PRIVATE_FILES)) {
+        if fs::read_to_string(&path).is_ok_and(|text| text.contains(patterns)) {
             return Ok(());
         }
         let append = || {
             fs::create_dir_all(path.parent().unwrap_or(&self.root))?;
             let mut file = fs::File::options().create(true).append(true).open(&path)?;
-            file.write_all(PRIVATE_FILES.as_bytes())
+            file.write_all(patterns.as_bytes())
         };
         append().map_err(|error| file_error("write", &path, &error))
     }
@@ -207,10 +219,12 @@ mod tests {
     #[test]
     fn first_commit_leaves_out_secrets_even_if_they_are_staged() {
         let folder = tempfile::tempdir().unwrap();
-        let tree = repository(folder.path(), &[".env", ".env.example", ".env.prod", "app.py"]);
+        let files = [".env", ".env.example", ".env.prod", "app.py", "live [1].txt"];
+        let tree = repository(folder.path(), &files);
         tree.git(&["add", "--all"]).unwrap();
 
-        assert_eq!(tree.commit_all("ada").unwrap(), [".env", ".env.prod"]);
+        let given = [folder.path().join("live [1].txt")];
+        assert_eq!(tree.commit_all("ada", &given).unwrap(), [".env", ".env.prod", "live [1].txt"]);
         assert_eq!(Vec::from_iter(tree.committed().unwrap()), [".env.example", "app.py"]);
         assert_eq!(tree.branch, "trunk");
     }
@@ -219,7 +233,7 @@ mod tests {
     fn commit_of_the_pipeline_file_takes_no_other_change_along() {
         let folder = tempfile::tempdir().unwrap();
         let tree = repository(folder.path(), &["app.py"]);
-        tree.commit_all("ada").unwrap();
+        tree.commit_all("ada", &[]).unwrap();
         for file in ["app.py", "staged.py", "swell.toml"] {
             fs::write(folder.path().join(file), "new").unwrap();
         }
@@ -235,7 +249,7 @@ mod tests {
     fn checkout_without_a_branch_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let tree = repository(folder.path(), &["app.py"]);
-        tree.commit_all("ada").unwrap();
+        tree.commit_all("ada", &[]).unwrap();
         tree.git(&["checkout", "--quiet", "--detach"]).unwrap();
         assert_eq!(WorkTree::find(folder.path()).err().unwrap().code(), "usage");
     }

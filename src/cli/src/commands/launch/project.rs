@@ -18,7 +18,7 @@ use crate::{
     failure::{Failure, Result},
     human,
 };
-use swell_init::{Need, Request};
+use swell_init::{GivenVariables, Hazard, Need, Request};
 use swell_pipeline_file::PipelineFile;
 
 /// How many files a message names.
@@ -42,16 +42,22 @@ impl Project<'_> {
         self.tree.root.join(self.file())
     }
 
-    /// The pipeline file, if there is one. Fails if it is invalid.
-    pub fn read_file(&self) -> Result<Option<PipelineFile>> {
+    /// The pipeline file with its text, if there is one. Fails if it is invalid, or a link.
+    pub fn read_file(&self) -> Result<Option<(String, PipelineFile)>> {
+        // A launch commits this text, which a link could take from any of the user's files.
+        if self.path().is_symlink() {
+            return Err(Failure::usage(format!("{} is a symbolic link", self.file()))
+                .hint("replace it by the file itself, or remove it"));
+        }
         if !self.path().exists() {
             return Ok(None);
         }
-        Ok(Some(upload::pipeline_file(&self.path())?.1))
+        upload::pipeline_file(&self.path()).map(Some)
     }
 
-    /// Commits the files of a project that has no commit yet, once the user has agreed.
-    pub fn ensure_commit(&self, yes: bool) -> Result<()> {
+    /// Commits the files of a project that has no commit yet, once the user has agreed. It leaves
+    /// out the `private` ones.
+    pub fn ensure_commit(&self, yes: bool, private: &[PathBuf]) -> Result<()> {
         let root = self.tree.root.display();
         if !self.tree.folder.is_empty() {
             return self.check_folder_is_committed();
@@ -66,7 +72,7 @@ impl Project<'_> {
 
         let question = format!("{root} has no commit yet; commit its files, except .env and keys");
         choose::confirm(&question, yes)?;
-        let left_out = self.tree.commit_all(&self.author)?;
+        let left_out = self.tree.commit_all(&self.author, private)?;
         let count = human::count(self.tree.committed()?.len() as u64, "file");
         let mut line = format!("committed {count} to {}", self.tree.branch);
         if !left_out.is_empty() {
@@ -88,13 +94,12 @@ impl Project<'_> {
     }
 
     /// What `swell init` is asked for.
-    pub fn request(&self, environment: &str, host: Option<&str>) -> Request {
+    pub fn request(&self, environment: &str) -> Request {
         Request {
             folder: self.tree.folder.clone(),
             file: self.file(),
             branch: self.tree.branch.clone(),
             environment: Some(environment.to_owned()),
-            domain: host.map(str::to_owned),
             ..Request::default()
         }
     }
@@ -109,7 +114,7 @@ impl Project<'_> {
     }
 
     /// Writes the pipeline file as `swell init` does, and lets the user read it.
-    pub fn write_file(&self, request: &Request, may_ask: bool) -> Result<PipelineFile> {
+    pub fn write_file(&self, request: &Request, may_ask: bool) -> Result<(String, PipelineFile)> {
         let proposal = swell_init::propose(&self.checkout()?, request).map_err(|error| {
             Failure::usage(error.to_string()).hint("correct that, or try `swell init --from`")
         })?;
@@ -129,7 +134,25 @@ impl Project<'_> {
             return Err(Failure::usage("the project was not launched")
                 .hint("edit swell.toml, and run `swell launch` again"));
         }
-        Ok(upload::pipeline_file(&self.path())?.1)
+        upload::pipeline_file(&self.path())
+    }
+
+    /// Saves the pipeline file with the variables that were given, and names them.
+    pub fn save_variables(&self, given: &GivenVariables) -> Result<()> {
+        if upload::pipeline_file(&self.path())?.0 != given.text {
+            init::write(&self.path(), &given.text, true)?;
+        }
+        if let Some(service) = &given.published {
+            self.context.output.progress(format!("swell.toml now lets anybody reach {service}"));
+        }
+        if !given.plain.is_empty() {
+            self.context.output.progress(format!("swell.toml sets {}", given.plain.join(", ")));
+        }
+        if !given.new_secrets.is_empty() {
+            let variables = Vec::from_iter(given.new_secrets.values().cloned()).join(", ");
+            self.context.output.progress(format!("swell.toml takes {variables} from new secrets"));
+        }
+        Ok(())
     }
 
     /// Commits the pipeline file if it has changed, and names the changes that stay behind.
@@ -145,6 +168,15 @@ impl Project<'_> {
                 .warn(format!("not committed, so not deployed: {}", listed(&others)));
         }
         Ok(())
+    }
+
+    /// The hazards of the code and of the pipeline file, ordered by kind.
+    pub fn hazards(&self, request: &Request, edited: &GivenVariables) -> Result<Vec<Hazard>> {
+        let environment = request.environment.as_deref().unwrap_or_default();
+        let mut hazards = swell_init::hazards(&edited.text, environment);
+        hazards.extend(swell_init::hazards_in_code(&self.checkout()?, request, &edited.file));
+        hazards.sort();
+        Ok(hazards)
     }
 
     /// The secrets that `file` needs.

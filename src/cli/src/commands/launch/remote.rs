@@ -89,7 +89,8 @@ impl Remote<'_> {
     /// arguments.
     pub fn push(&self) -> Result<()> {
         let refspec = format!("{0}:{0}", self.tree.git_ref());
-        let mut command = vec!["push", "--quiet", "--no-follow-tags"];
+        // The launch follows the build itself, whatever options the user's pushes have.
+        let mut command = vec!["-c", "push.pushOption=", "push", "--quiet", "--no-follow-tags"];
         if self.upstream().is_none() && self.tree.git(&["remote"])? == self.name {
             command.push("--set-upstream");
         }

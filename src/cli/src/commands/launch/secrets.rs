@@ -1,18 +1,20 @@
 //! Sets the secrets that a pipeline file needs and the cluster lacks. It never replaces a value.
 
 use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
-use super::checks;
+use super::{
+    checks,
+    values::{Given, Unused},
+};
 use crate::{
     commands::{choose, secret::read_value},
     context::Context,
-    failure::{Exit, Failure, Result, file_error},
+    failure::{Exit, Failure, Result},
     human,
     input::parse,
 };
@@ -21,46 +23,8 @@ use swell_client::{Answer, Client, api};
 use swell_init::{Need, Source, compose, variable_for};
 use swell_values::digest::Digest;
 
-/// Where the values of missing secrets come from.
-#[derive(Debug, clap::Args)]
-pub struct SecretArgs {
-    /// File of VARIABLE=VALUE lines, such as .env.production, with the values of missing secrets
-    #[arg(long, value_name = "FILE")]
-    env_file: Option<PathBuf>,
-    /// File with the value of one missing secret; can be repeated
-    #[arg(long = "secret-file", value_name = "NAME=FILE", value_parser = named_file)]
-    secret_files: Vec<(String, PathBuf)>,
-}
-
-fn named_file(text: &str) -> Result<(String, PathBuf), &'static str> {
-    let (name, file) = text.split_once('=').ok_or("write NAME=FILE, such as api_key=key.txt")?;
-    Ok((name.to_owned(), file.into()))
-}
-
-/// The values that the user has given on the command line.
-#[derive(Default)]
-pub struct Given {
-    by_name: BTreeMap<String, Vec<u8>>,
-    by_variable: BTreeMap<String, String>,
-}
-
-impl SecretArgs {
-    /// Reads the files.
-    pub fn read(&self) -> Result<Given> {
-        let mut given = Given::default();
-        for (name, file) in &self.secret_files {
-            given.by_name.insert(name.clone(), read_value(Some(file))?);
-        }
-        if let Some(file) = &self.env_file {
-            let text =
-                fs::read_to_string(file).map_err(|error| file_error("read", file, &error))?;
-            let variables = swell_init::parse_env_file(&file.display().to_string(), &text)
-                .map_err(|error| Failure::usage(error.to_string()))?;
-            given.by_variable.extend(variables);
-        }
-        Ok(given)
-    }
-}
+/// The origin of the value that an optional secret gets if the user gives none.
+const LEFT_EMPTY: &str = "left empty";
 
 /// The value of a secret, and a phrase that says where it came from.
 struct Value {
@@ -83,6 +47,8 @@ pub struct Secrets<'a> {
     /// The top directory of the repository.
     pub root: &'a Path,
     pub needs: BTreeMap<String, Need>,
+    /// The secrets that the application runs without.
+    pub optional: BTreeSet<String>,
     pub given: Given,
     pub may_ask: bool,
 }
@@ -94,10 +60,8 @@ impl Secrets<'_> {
         let is_missing = |name: &String| !existing.iter().any(|secret| secret.name == *name);
         let named = self.needs.iter().filter(|(_, need)| need.is_named()).map(|(name, _)| name);
         let missing: Vec<&String> = named.filter(|name| is_missing(name)).collect();
-        for name in self.given.by_name.keys().filter(|name| !is_missing(name)) {
-            self.context.output.warn(format!("{name} keeps its value; see `swell secret rotate`"));
-        }
         if missing.is_empty() {
+            self.report_unused(&existing, &BTreeMap::new());
             return Ok(());
         }
         if let Some(why) = checks::refusal(self.client, self.pipeline, "manage-secrets").await? {
@@ -105,13 +69,76 @@ impl Secrets<'_> {
         }
 
         let values = self.values(&missing, &existing).await?;
+        self.report_unused(&existing, &values);
+        let mut empty = missing.clone();
+        empty.retain(|name| values[*name].origin == LEFT_EMPTY);
+
         // A part is stored first, so that a launch that is interrupted here can read it again.
         let (plain, composed): (Vec<_>, Vec<_>) =
             missing.into_iter().partition(|name| self.needs[*name].parts().is_empty());
         for name in plain.into_iter().chain(composed) {
             self.set(name, &values[name]).await?;
         }
+        if !empty.is_empty() {
+            let count = human::count(empty.len() as u64, "optional secret");
+            let names = Vec::from_iter(empty.into_iter().cloned()).join(", ");
+            self.context.output.progress(format!("left {count} empty: {names}"));
+        }
         Ok(())
+    }
+
+    /// Names each given value that is not among the new `values`.
+    fn report_unused(&self, existing: &[SecretView], values: &BTreeMap<String, Value>) {
+        const KEPT: &str = "the secret keeps its value; see `swell secret rotate`";
+        let exists = |name: &str| existing.iter().any(|secret| secret.name == name);
+        for name in self.given.secrets.keys().filter(|it| exists(it) || !values.contains_key(*it)) {
+            let why = if exists(name) { KEPT } else { "swell.toml needs no such secret" };
+            self.context.output.warn(format!("not used from --secret-file: {name} ({why})"));
+        }
+
+        let mut unused = Unused::default();
+        for (variable, text) in &self.given.env_file {
+            let mut needs: Vec<_> = self.needs.iter().collect();
+            needs.retain(|(name, need)| need.keys(name).contains(variable));
+            let has_value =
+                |name: &str| values.get(name).is_some_and(|it| it.bytes == text.as_bytes());
+            if needs.iter().any(|(name, _)| has_value(name) && !exists(name)) {
+                continue;
+            }
+            let why = if text.is_empty() {
+                "it is empty"
+            } else if needs.iter().any(|(_, need)| self.has_generated_part(need)) {
+                "the secret leads to an accessory"
+            } else if needs.iter().any(|(name, _)| exists(name) || !values.contains_key(*name)) {
+                KEPT
+            } else {
+                "the secret has another source"
+            };
+            unused.add(variable, why);
+        }
+        unused.report(self.context);
+    }
+
+    fn has_generated_part(&self, need: &Need) -> bool {
+        need.parts().iter().any(|part| self.needs[part].source == Source::Random)
+    }
+
+    /// Whether a secret is optional, and only a question would lead to its value.
+    fn stays_empty(&self, name: &str) -> bool {
+        let is_unknown = |name: &str| {
+            let need = &self.needs[name];
+            let is_in_no_file = match &need.source {
+                Source::File(path) => !self.root.join(path).exists(),
+                source => matches!(source, Source::User(_)),
+            };
+            is_in_no_file && self.given_value(name, need).is_none()
+        };
+        let need = &self.needs[name];
+        let lacks_part = need.parts().iter().any(|part| {
+            is_unknown(part) && (self.optional.contains(part) || !self.needs[part].is_named())
+        });
+        self.optional.contains(name)
+            && (is_unknown(name) || lacks_part && self.given_value(name, need).is_none())
     }
 
     /// The pipeline's secrets that have a value for the environment.
@@ -137,7 +164,9 @@ impl Secrets<'_> {
         let mut composed = Vec::new();
         for &name in missing {
             let need = &self.needs[name];
-            if let Source::Composed(text) = &need.source {
+            if self.stays_empty(name) {
+                values.insert(name.clone(), Value::new("", LEFT_EMPTY));
+            } else if let Source::Composed(text) = &need.source {
                 if let Some(value) = self.given_value(name, need) {
                     values.insert(name.clone(), value);
                     continue;
@@ -179,7 +208,7 @@ impl Secrets<'_> {
     /// Of this process's variables, only `SECRET_NAME` counts. Otherwise a pipeline file could ask
     /// for any token in the user's shell.
     fn given_value(&self, name: &str, need: &Need) -> Option<Value> {
-        if let Some(bytes) = self.given.by_name.get(name) {
+        if let Some(bytes) = self.given.secrets.get(name) {
             return Some(Value::new(bytes.clone(), "from --secret-file"));
         }
         let variable = variable_for(name);
@@ -188,12 +217,10 @@ impl Secrets<'_> {
         }
 
         // The file has the address of the former database, and not that of the new accessory.
-        let is_generated = |part: &String| self.needs[part].source == Source::Random;
-        if need.parts().iter().any(is_generated) {
+        if self.has_generated_part(need) {
             return None;
         }
-        let keys = need.variables.iter().cloned().chain([name.to_ascii_uppercase(), variable]);
-        let mut found = keys.filter_map(|key| self.given.by_variable.get(&key));
+        let mut found = need.keys(name).into_iter().filter_map(|key| self.given.env_file.get(&key));
         found.find(|text| !text.is_empty()).map(|text| Value::new(text.clone(), "from --env-file"))
     }
 
@@ -250,7 +277,9 @@ impl Secrets<'_> {
             why: None,
         };
         self.client.send(api::set_secret(&request)).await?;
-        self.context.output.progress(format!("set the secret {name} ({})", value.origin));
+        if value.origin != LEFT_EMPTY {
+            self.context.output.progress(format!("set the secret {name} ({})", value.origin));
+        }
         Ok(())
     }
 
@@ -261,7 +290,8 @@ impl Secrets<'_> {
         }
         let variables: Vec<String> = names.iter().map(|name| variable_for(name)).collect();
         let hint = format!(
-            "run this again with --env-file FILE, with --secret-file NAME=FILE, or with {} set",
+            "run this again with --env-file FILE, with --secret-file NAME=FILE, or with {} set; \
+             if the application runs without one, end its line in swell.toml with `# optional`",
             variables.join(" and ")
         );
         Failure::new(Exit::Usage, "secrets_missing", detail)

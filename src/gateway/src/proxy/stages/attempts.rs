@@ -54,12 +54,13 @@ pub async fn send(exchange: &mut Exchange<'_>, routed: &mut Routed) -> Result<An
 
     let mut turn_due = None;
     while let Some((candidate, in_flight)) = instance {
+        outgoing.timeout = service.proxy.timeout;
         let taken = take_turn(exchange, service, outgoing, &candidate, &mut tally, &mut turn_due);
         let turn = match taken.await {
             Ok(turn) => turn,
             Err(NoTurn::TimedOut) => {
                 tally.got_no_turn();
-                return Err(no_turn(&service.key, &proxy.limits));
+                return Err(no_turn(&service.key, outgoing, &proxy.limits));
             }
             Err(NoTurn::ChooseAgain) => {
                 drop(in_flight);
@@ -171,7 +172,8 @@ async fn take_turn(
     };
 
     let now = Instant::now();
-    let due = *due.get_or_insert(now + exchange.proxy.limits.response_timeout.as_duration());
+    let limit = exchange.proxy.limits.response_timeout_for(outgoing.timeout);
+    let due = *due.get_or_insert(now + limit.as_duration());
     tally.queued(candidate, now.into_std());
     // Boxed, so that other requests need not move its large future.
     Box::pin(queued.wait(due, tally, || service.is_replaced())).await.map(Some)
@@ -243,8 +245,8 @@ fn no_instance(key: &ServiceKey, wanted: Wanted) -> OwnAnswer {
     OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail)
 }
 
-fn no_turn(key: &ServiceKey, limits: &Limits) -> OwnAnswer {
-    let limit = limits.response_timeout;
+fn no_turn(key: &ServiceKey, outgoing: &Outgoing, limits: &Limits) -> OwnAnswer {
+    let limit = limits.response_timeout_for(outgoing.timeout);
     let detail = format!(
         "{key} was busy with other requests from your address for {limit} and nothing was sent; send fewer at once"
     );
@@ -264,11 +266,15 @@ fn gave_up(failure: Failure, key: &ServiceKey, outgoing: &Outgoing, limits: &Lim
             OwnAnswer::refusal(StatusCode::SERVICE_UNAVAILABLE, detail)
         }
         Failure::TimedOut => {
-            let limit = limits.response_timeout;
-            OwnAnswer::refusal(
-                StatusCode::GATEWAY_TIMEOUT,
-                format!("the instance of {key} did not answer within {limit}"),
-            )
+            let limit = limits.response_timeout_for(outgoing.timeout);
+            let setting = match outgoing.timeout {
+                Some(wanted) if wanted > limit => "the gateway's `response_timeout_max`",
+                _ => "`proxy.timeout` in swell.toml",
+            };
+            let detail = format!(
+                "the instance of {key} did not answer within {limit}; if it needs longer, raise {setting}"
+            );
+            OwnAnswer::refusal(StatusCode::GATEWAY_TIMEOUT, detail)
         }
         Failure::Reset => {
             let detail = format!(

@@ -7,13 +7,20 @@ use crate::{
     proxy::exchange::{Answered, Exchange, ProxyResponse},
     transport::response_body::ResponseBody,
 };
+use swell_values::units::Millis;
 
 /// Streams the body to the client. The request stays in flight until that body is dropped.
-pub fn pass_on(exchange: &Exchange<'_>, answered: Answered) -> ProxyResponse {
+/// `timeout` is the service's `proxy.timeout`.
+pub fn pass_on(
+    exchange: &Exchange<'_>,
+    answered: Answered,
+    timeout: Option<Millis>,
+) -> ProxyResponse {
     let Answered { mut response, in_flight, tally } = answered;
     headers::strip_hop_by_hop(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
-    response.map(|body| ResponseBody::passed(body, exchange.proxy.limits.idle(), tally, in_flight))
+    let pause_max = exchange.proxy.limits.response_pause_for(timeout);
+    response.map(|body| ResponseBody::passed(body, pause_max, tally, in_flight))
 }
 
 #[cfg(test)]
@@ -39,7 +46,7 @@ mod tests {
             tally: Tally::for_metrics_only(),
         };
 
-        let response = pass_on(&fixture.exchange(), answered);
+        let response = pass_on(&fixture.exchange(), answered, None);
         assert!(!response.headers().contains_key("keep-alive"));
         assert_eq!(endpoint.in_flight(), 1);
 

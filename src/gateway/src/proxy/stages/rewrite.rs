@@ -25,6 +25,7 @@ pub fn for_instance<B>(
         body: OutgoingBody::Empty,
         is_grpc,
         has_host: host.is_some(),
+        timeout: None,
     };
     (outgoing, body)
 }

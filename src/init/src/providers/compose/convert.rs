@@ -2,30 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    super::dockerfile::DEVELOPS,
-    entry::{Entry, Mount, Port, Reach},
-    proxies::Proxies,
-};
+use super::{super::dockerfile::DEVELOPS, development, entry::Entry, proxies::Proxies};
 use crate::{
-    data,
+    address,
     draft::{Draft, Service},
     formats::node::Node,
-    listening, procfile,
+    known_images, listening, procfile,
     project::Project,
     render::string,
     secrets::{Source, has_secrets, variable_for},
     text::{capture, captures, file_name, literal, matches, name_from, shell},
     variables,
 };
-
-/// Maximum number of ports that an accessory gets, and that one note names.
-const PORTS_MAX: usize = 16;
-/// The default of `health.start_timeout`, which is also how long Docker's failing probes take to
-/// make a container unhealthy once its `start_period` has ended.
-const START_TIMEOUT_MS: u64 = 90_000;
-/// Maximum of `health.start_timeout` and of `stop.timeout`.
-const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
 /// Converts the services of one model.
 pub(super) struct Converter<'c> {
@@ -42,6 +30,7 @@ impl Converter<'_> {
         self.convert_process(draft, entry, service);
         if let Some(image) = &entry.built {
             image.describe(service);
+            image.turn_off_development(draft, service);
         }
         convert_health_check(draft, entry, service);
 
@@ -49,14 +38,10 @@ impl Converter<'_> {
         service.instances = replicas.filter(|it| (1..=1000).contains(it));
         if !service.data.is_empty() {
             service.instances = Some(1);
-        } else if service.ports.is_empty() {
+        } else if !service.takes_requests() {
             service.instances.get_or_insert(1);
         }
 
-        let (kept, lost): (Vec<_>, Vec<_>) =
-            entry.ports.iter().partition(|it| has_port(service, it));
-        kept.iter().for_each(|port| port.node.mark());
-        skip_published(draft, entry, &lost, "a gateway leads to one HTTP port");
         if matches(DEVELOPS, &entry.command_line()) {
             draft.check(format!(
                 "service.{}: its command starts a server for development",
@@ -68,36 +53,12 @@ impl Converter<'_> {
     /// Fills in an accessory.
     pub fn convert_accessory(&self, draft: &mut Draft, entry: &Entry<'_>, accessory: &mut Service) {
         self.convert_process(draft, entry, accessory);
-        let mut ports = entry.tcp_ports(&[Reach::Public, Reach::Limited, Reach::Exposed]);
+        self.declare_accessory_ports(draft, entry, accessory);
         if let Some(store) = entry.store() {
-            // The first port by name is probed, which is `main`.
-            let main = listening::port_in_command(&entry.command_line()).unwrap_or(store.port);
-            accessory.ports.insert("main".to_owned(), Some(main));
-            ports.retain(|port| *port != main);
-            store.complete(draft, accessory);
-        } else if ports.is_empty() {
-            let others: String = self.entries.iter().map(Entry::environment_lines).collect();
-            let named = captures(&format!(r"\b{}:(\d+)", regex::escape(entry.name)), &others);
-            ports.extend(
-                named.iter().filter_map(|port| port.parse::<u16>().ok()).filter(|it| *it > 0),
-            );
+            store.complete(draft, accessory, entry.base());
+            // It gets the site's address only from an env file that it shares with the application.
+            accessory.env.retain(|_, value| !address::is_in(value));
         }
-        for port in ports.into_iter().take(PORTS_MAX) {
-            accessory.ports.insert(format!("port-{port}"), Some(port));
-        }
-        if accessory.ports.is_empty() {
-            draft.check(format!(
-                "accessory.{}: add the `ports` at which services reach it",
-                accessory.name
-            ));
-        }
-        entry.ports.iter().filter(|it| has_port(accessory, it)).for_each(|it| it.node.mark());
-        skip_published(
-            draft,
-            entry,
-            &Vec::from_iter(&entry.ports),
-            "only services reach an accessory",
-        );
     }
 
     /// Fills in the command and the variables of a task.
@@ -144,10 +105,10 @@ impl Converter<'_> {
 
     fn convert_process(&self, draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
         service.image = entry.image().map(str::to_owned);
+        service.build = entry.built.as_ref().map(|image| image.build.clone());
         self.convert_task(draft, entry, service);
-        for mount in entry.mounts() {
-            self.convert_mount(draft, entry, service, &mount);
-        }
+        self.convert_mounts(draft, entry, service);
+        known_images::keep_volume(service);
         convert_limits(entry.keys, service);
         convert_start_and_stop(entry, service);
         self.check_aliases(draft, entry);
@@ -162,7 +123,7 @@ impl Converter<'_> {
             return;
         }
         let variables: String = self.entries.iter().map(Entry::environment_lines).collect();
-        let hosts = captures(r"(?://|@|HOST\w*=)([\w.-]+)(?:[:/]|$)", &variables);
+        let hosts = captures(r"(?://|@|HOST\w*=)([\w.-]+)(?::\d+(?:[/?,]|$)|/|$)", &variables);
         let hosts = BTreeSet::from_iter(hosts);
         for alias in aliases.into_iter().filter(|alias| hosts.contains(*alias)) {
             draft.check(format!("the host {alias} does not exist: write {name} in `env`"));
@@ -197,13 +158,34 @@ impl Converter<'_> {
         if name.starts_with("SWELL_") || name.starts_with("COMPOSE_") {
             return false;
         }
-        let value = variables::concealed(draft, name, node.text().unwrap_or_default());
-        if name == "PORT" && service.ports.values().flatten().any(|it| it.to_string() == value) {
+        let written = node.text().unwrap_or_default();
+        let of_image = entry.built.as_ref().and_then(|image| image.variable(name));
+        let is_risky = |value| development::is_risky(&format!("{name}={value}"));
+        if is_risky(written) && of_image.is_some_and(|own| !is_risky(own)) {
+            draft.skip(format!(
+                "{}: {name} is for development, and the image has its own",
+                entry.name
+            ));
+            return true;
+        }
+        let value = variables::concealed(draft, name, written);
+        if name == "PORT"
+            && service
+                .ports
+                .get("http")
+                .copied()
+                .flatten()
+                .is_some_and(|it| it.to_string() == value)
+        {
             // Each instance gets this variable anyway.
             return true;
         }
         if !value.is_empty() {
             variables::assign(draft, service, name, &value);
+            // An application starts without a mail server.
+            if matches("(?i)(smtp|mail).*pass", name) && entry.store().is_none() {
+                variables::make_optional(draft, service, &[name.to_owned()], "");
+            }
             return true;
         }
 
@@ -212,7 +194,8 @@ impl Converter<'_> {
             service.set_secret(name, draft.secrets.add_variable(name, ""));
             return true;
         }
-        if !node.is_null() && !node.is_open && variables::is_name(name) {
+        let is_address = address::stand_in(name, "").is_some();
+        if !node.is_null() && !node.is_open && variables::is_name(name) && !is_address {
             service.set(name, "");
             return true;
         }
@@ -222,7 +205,7 @@ impl Converter<'_> {
             let node = &other.keys["environment"][name];
             node.text().is_some_and(|text| !text.is_empty() || !node.is_open)
         };
-        !self.entries.iter().any(has_it)
+        is_address || !self.entries.iter().any(has_it)
     }
 
     /// Both systems put secrets into `/run/secrets`, each in a file of its name.
@@ -259,81 +242,6 @@ impl Converter<'_> {
             _ => Source::User(format!("the secret {name}")),
         }
     }
-
-    fn convert_mount(
-        &self,
-        draft: &mut Draft,
-        entry: &Entry<'_>,
-        service: &mut Service,
-        mount: &Mount<'_>,
-    ) {
-        let Mount { source, target, .. } = *mount;
-        if has_secrets(source) || has_secrets(target) {
-            mount.node.mark();
-            let name = entry.name;
-            return draft
-                .check(format!("{name}.volumes: a variable hides a path; name it in `data`"));
-        }
-        let is_explained = if mount.is_bind {
-            self.explain_lost_path(draft, entry, mount)
-        } else {
-            self.explain_lost_assets(draft, source)
-        };
-        if is_explained {
-            return mount.node.mark();
-        }
-        if !data::can_be_mounted(target) {
-            return;
-        }
-        if source.is_empty() {
-            data::keep_volume(service, target);
-        } else {
-            keep_as(service, source.trim_start_matches(['.', '/', '~']), target);
-        }
-        ["type", "source", "target"].iter().for_each(|key| mount.node[key].mark());
-    }
-
-    /// Returns whether the volume only passed assets to a proxy, and says so.
-    fn explain_lost_assets(&self, draft: &mut Draft, volume: &str) -> bool {
-        let mut of_proxies = self.proxies.all.iter().flat_map(|proxy| proxy.entry.mounts());
-        let is_lost =
-            matches("static|assets|public", volume) && of_proxies.any(|it| it.source == volume);
-        if is_lost {
-            draft.skip(format!("the volume {volume}: it would keep the first release's assets"));
-        }
-        is_lost
-    }
-
-    /// Returns whether a mounted path is something other than data, and says what becomes of it.
-    fn explain_lost_path(&self, draft: &mut Draft, entry: &Entry<'_>, mount: &Mount<'_>) -> bool {
-        let Mount { source, target, .. } = *mount;
-        let name = entry.name;
-        let is_committed = self.project.has(source) || !self.project.content_of(source).is_empty();
-        let is_file = matches(r"[^/.]\.\w+$", target);
-        let is_system =
-            matches("^/(etc|dev|sys|proc|run|var/run|lib|usr/(src|bin|lib))(/|$)", source);
-        let path = self.project.locate(source);
-        let image = entry.built.as_ref().filter(|image| {
-            is_committed && path.is_some_and(|path| path.starts_with(&image.build.context))
-        });
-
-        if matches("^/etc/(localtime|timezone)$", source) {
-            draft.skip(format!("{name}.volumes: {source}; set env.TZ"));
-        } else if image.is_some_and(|it| matches(r"(?i)^(COPY|ADD) +[^-]|--chown", &it.text)) {
-            draft.skip(format!("{name}.volumes: {source}, because the image has the code"));
-        } else if image.is_some() {
-            draft.check(format!("{source} is not mounted: let the Dockerfile COPY it to {target}"));
-        } else if matches(r"\.(db|sqlite3?)$", target) {
-            draft.check(data::not_kept(target));
-        } else if is_committed || is_file || is_system || mount.node["read_only"].is_true() {
-            draft.check(format!(
-                "{source} is not mounted in {name}: use an image that contains {target}"
-            ));
-        } else {
-            return false;
-        }
-        true
-    }
 }
 
 /// The value that says how many containers a service has.
@@ -343,38 +251,6 @@ pub fn replicas(keys: &Node) -> &Node {
 
 fn either<'n>(preferred: &'n Node, other: &'n Node) -> &'n Node {
     if preferred.is_null() { other } else { preferred }
-}
-
-fn has_port(service: &Service, port: &Port<'_>) -> bool {
-    port.protocol == "tcp" && service.ports.values().any(|own| *own == Some(port.number))
-}
-
-/// Tells the user that those of `ports` which Compose published are not published.
-fn skip_published(draft: &mut Draft, entry: &Entry<'_>, ports: &[&Port<'_>], why: &str) {
-    let mut all = BTreeSet::new();
-    for port in ports.iter().filter(|port| port.reach != Reach::Exposed) {
-        port.node.mark();
-        all.insert((port.number, port.protocol));
-    }
-    let name =
-        |(number, protocol): &(u16, &str)| format!("{number}/{protocol}").replace("/tcp", "");
-    let mut names = Vec::from_iter(all.iter().take(PORTS_MAX).map(name)).join(", ");
-    if all.len() > PORTS_MAX {
-        names += &format!(" and {} more", all.len() - PORTS_MAX);
-    }
-    if !all.is_empty() {
-        draft.skip(format!("{}.ports: {names}, because {why}", entry.name));
-    }
-}
-
-/// Keeps `target` in the data directory `name`, which other services may share.
-fn keep_as(service: &mut Service, name: &str, target: &str) {
-    if data::is_built(target) {
-        return data::keep_volume(service, target);
-    }
-    let name = name_from(name);
-    let is_taken = service.data.contains_key(&name);
-    service.data.insert(if is_taken { name_from(target) } else { name }, Some(target.to_owned()));
 }
 
 fn convert_command(draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
@@ -407,11 +283,9 @@ fn convert_health_check(draft: &mut Draft, entry: &Entry<'_>, service: &mut Serv
     if !words.is_empty() {
         check["test"].mark();
     }
-    if !service.ports.is_empty() {
-        match listening::path_in_health_check(&line) {
-            Some(path) => service.probe.declare(path),
-            None if line.is_empty() => {}
-            None => draft.skip(format!("{}.healthcheck: an HTTP request probes it", entry.name)),
+    if service.takes_requests() {
+        if !listening::take_health_check(service, &line) && !line.is_empty() {
+            draft.skip(format!("{}.healthcheck: an HTTP request probes it", entry.name));
         }
         service.probe.path.get_or_insert("/".to_owned());
         return;
@@ -458,9 +332,10 @@ fn memory(bytes: &str) -> Option<String> {
 fn convert_start_and_stop(entry: &Entry<'_>, service: &mut Service) {
     let keys = entry.keys;
     let milliseconds = |text: &str| text.strip_suffix("ms")?.parse::<u64>().ok();
-    let start = keys["healthcheck"]["start_period"]
-        .convert(|text| timeout(milliseconds(text)?.saturating_add(START_TIMEOUT_MS)));
-    service.other.extend(start.map(|start| ("health.start_timeout", start)));
+    let start = keys["healthcheck"]["start_period"].convert(milliseconds);
+    service.other.extend(
+        start.and_then(listening::start_timeout).map(|start| ("health.start_timeout", start)),
+    );
 
     // An instance that ends is always started again.
     keys["restart"].convert(|policy| ["always", "unless-stopped"].contains(&policy).then_some(()));
@@ -470,15 +345,8 @@ fn convert_start_and_stop(entry: &Entry<'_>, service: &mut Service) {
     service.other.extend(signal.map(|signal| ("stop.signal", string(&signal))));
     // A store keeps the default, because a short timeout would kill it while it saves.
     if entry.store().is_none() {
-        let stop = keys["stop_grace_period"].convert(|text| timeout(milliseconds(text)?));
+        let stop =
+            keys["stop_grace_period"].convert(|text| listening::timeout(milliseconds(text)?));
         service.other.extend(stop.map(|stop| ("stop.timeout", stop)));
     }
-}
-
-/// A timeout of a pipeline file. None if the file allows none of this length.
-fn timeout(milliseconds: u64) -> Option<String> {
-    let units = [(60_000, "m"), (1000, "s"), (1, "ms")];
-    let (size, unit) = units.into_iter().find(|(size, _)| milliseconds.is_multiple_of(*size))?;
-    let is_allowed = (100..=TIMEOUT_MS_MAX).contains(&milliseconds);
-    is_allowed.then(|| string(&format!("{}{unit}", milliseconds / size)))
 }

@@ -2,7 +2,7 @@
 //! and so marks no value as used.
 
 use super::super::dockerfile::Image;
-use crate::{formats::node::Node, stores::Store};
+use crate::{formats::node::Node, stores::Store, text::matches};
 
 /// A service of a Compose file.
 pub struct Entry<'m> {
@@ -14,6 +14,11 @@ pub struct Entry<'m> {
     pub ready_image: Option<String>,
     /// The words of `command`. None if the image's own command runs.
     pub command: Option<Vec<String>>,
+    /// Whether its `entrypoint` is for development, so that the image's own runs.
+    pub drops_entry_point: bool,
+    /// The path of each of its `configs`, and the path at which it gets that. The first is empty if
+    /// no file has the content.
+    pub configs: Vec<(&'m str, String)>,
     /// The items of `ports`, and then those of `expose`.
     pub ports: Vec<Port<'m>>,
 }
@@ -21,6 +26,8 @@ pub struct Entry<'m> {
 /// A port of a container.
 pub struct Port<'m> {
     pub number: u16,
+    /// The machine's port that led to it, if the file names one.
+    pub outer: Option<u16>,
     pub protocol: &'m str,
     pub reach: Reach,
     pub node: &'m Node,
@@ -54,12 +61,19 @@ impl<'m> Entry<'m> {
         let is_closed = has_closed_networks(keys, &content["networks"]);
         let published = keys["ports"].items().iter().filter_map(|it| published_port(it, is_closed));
         let exposed = keys["expose"].items().iter().filter_map(exposed_port);
+        let config = |item: &'m Node| {
+            let name = item["source"].text().or(item.text()).unwrap_or_default();
+            let target = item["target"].text().unwrap_or(name).trim_start_matches('/');
+            (content["configs"][name]["file"].text().unwrap_or_default(), format!("/{target}"))
+        };
         Self {
+            configs: keys["configs"].items().iter().map(config).collect(),
             name,
             keys,
             built,
             ready_image: keys["image"].text().map(str::to_owned),
             command: words(&keys["command"]),
+            drops_entry_point: false,
             ports: published.chain(exposed).collect(),
         }
     }
@@ -82,13 +96,41 @@ impl<'m> Entry<'m> {
 
     /// The words of `entrypoint`. None if the image's own entry point runs.
     pub fn entry_point(&self) -> Option<Vec<String>> {
-        words(&self.keys["entrypoint"])
+        if self.drops_entry_point { None } else { words(&self.keys["entrypoint"]) }
     }
 
     /// The entry point and the command in one line.
     pub fn command_line(&self) -> String {
         let parts = [self.entry_point(), self.command.clone()];
         parts.into_iter().flatten().flatten().collect::<Vec<_>>().join(" ")
+    }
+
+    /// The command of its health check, in one line.
+    pub fn health_check(&self) -> String {
+        self.keys["healthcheck"]["test"].texts().join(" ")
+    }
+
+    /// Whether it runs the same image as `other`.
+    pub fn has_image_of(&self, other: &Self) -> bool {
+        let build = |entry: &Self| entry.built.as_ref().map(|image| image.build.clone());
+        self.image() == other.image() && build(self) == build(other)
+    }
+
+    /// Whether it and the service `other` mount one named volume.
+    pub fn shares_volume_with(&self, other: &Self) -> bool {
+        let theirs = other.mounts();
+        let is_shared = |own: &Mount<'_>| {
+            !own.is_bind
+                && !own.source.is_empty()
+                && theirs.iter().any(|it| it.source == own.source)
+        };
+        self.name != other.name && self.mounts().iter().any(is_shared)
+    }
+
+    /// Whether its variables or its command name the host `name`.
+    pub fn names_host(&self, name: &str) -> bool {
+        let pattern = format!(r"(//|@|=){}(:\d|/|$)", regex::escape(name));
+        self.name != name && matches(&pattern, &(self.environment_lines() + &self.command_line()))
     }
 
     /// The TCP ports that have one of `reaches`.
@@ -150,15 +192,28 @@ fn words(command: &Node) -> Option<Vec<String>> {
     Some(command.texts().into_iter().skip_while(|it| it.is_empty()).map(str::to_owned).collect())
 }
 
-/// Whether Docker publishes none of the service's ports, whatever `ports` says.
+/// Whether the service's networks keep its ports from the public, whatever `ports` says.
 fn has_closed_networks(keys: &Node, networks: &Node) -> bool {
     let mut names: Vec<&str> = keys["networks"].entries().map(|(name, _)| name).collect();
     if names.is_empty() {
         names.push("default");
     }
-    let is_closed =
-        |name: &str| networks[name]["internal"].is_true() || networks[name]["internal"].is_open;
-    keys["network_mode"].text() == Some("none") || names.into_iter().all(is_closed)
+    let is_closed = |name: &&str| {
+        let network = &networks[*name];
+        network["internal"].is_true()
+            || network["internal"].is_open
+            || matches!(network["driver"].text(), Some("macvlan" | "ipvlan"))
+    };
+    // Docker publishes through one of the networks, and the file does not say which.
+    let is_narrow = |name: &&str| {
+        networks[*name]["driver_opts"].entries().any(|(option, value)| {
+            matches("host_binding|gateway_mode", option)
+                && !matches!(value.text(), Some("0.0.0.0" | "::" | "nat"))
+        })
+    };
+    keys["network_mode"].text() == Some("none")
+        || names.iter().all(is_closed)
+        || names.iter().any(is_narrow)
 }
 
 fn published_port(node: &Node, is_closed: bool) -> Option<Port<'_>> {
@@ -168,6 +223,7 @@ fn published_port(node: &Node, is_closed: bool) -> Option<Port<'_>> {
     let is_public = is_everywhere && is_known && !is_closed;
     Some(Port {
         number: node["target"].text()?.parse().ok().filter(|number| *number > 0)?,
+        outer: node["published"].text().and_then(|it| it.parse().ok()).filter(|it| *it > 0),
         protocol: node["protocol"].text()?,
         reach: if is_public { Reach::Public } else { Reach::Limited },
         node,
@@ -178,5 +234,5 @@ fn exposed_port(node: &Node) -> Option<Port<'_>> {
     let text = node.text()?;
     let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let number = number.parse().ok().filter(|number| *number > 0)?;
-    Some(Port { number, protocol, reach: Reach::Exposed, node })
+    Some(Port { number, outer: None, protocol, reach: Reach::Exposed, node })
 }

@@ -2,26 +2,29 @@
 //! its port under Compose, with nothing in between but plain forwarding.
 
 use super::{
-    entry::{Entry, Mount, Reach},
-    proxies::Proxies,
+    differences::Differences,
+    entry::{Entry, Reach},
+    mounts,
+    proxies::{self, Proxies},
 };
-use crate::{draft::Draft, stores::short_name, text::matches};
-
-/// Servers whose configuration decides who gets an answer.
-const WEB_SERVERS: &str =
-    "nginx|openresty|httpd|apache|caddy|frankenphp|traefik|haproxy|envoy|proxy";
+use crate::{draft::Draft, project::Project};
 
 /// The services of one reading of the Compose files.
 #[derive(Clone, Copy)]
 pub struct Layout<'l> {
+    pub project: &'l Project<'l>,
     pub entries: &'l [Entry<'l>],
     pub proxies: &'l Proxies<'l>,
+    /// Whether it has variables from a file that git ignores.
+    pub has_own_variables: bool,
 }
 
 /// Why a service stays internal.
 pub enum Hidden {
     /// It published no port, and no proxy led to it.
     Unpublished,
+    /// The proxy of this name is kept, and decides who reaches it.
+    Behind(String),
     /// It took requests, but not everybody's. The text says why.
     Guarded(String),
 }
@@ -40,17 +43,49 @@ impl Layout<'_> {
         port: Option<u16>,
         local: Option<Layout<'_>>,
     ) -> Option<Hidden> {
+        if let Some(proxy) = self.proxies.kept_in_front_of(entry) {
+            return Some(Hidden::Behind(proxy.to_owned()));
+        }
         if !port.is_some_and(|port| self.open_ports(entry).contains(&port)) {
             return Some(self.why_closed(entry));
         }
-        let why = if loses_configuration(entry) {
-            "its configuration is not mounted, and may have protected it"
+        let why = if mounts::loses_configuration(self.project, entry) {
+            "its configuration is not in git, and may have protected it"
+        } else if let Some(doubt) = proxies::address_doubt(self.project, entry) {
+            return Some(Hidden::Guarded(doubt));
         } else if local.is_some_and(|local| local.closes(entry)) {
-            "the override file or `.env` of this machine does not publish it"
+            "Compose would not publish it with the override file and `.env` \
+             that this machine has or lacks"
         } else {
             return None;
         };
         Some(Hidden::Guarded(why.to_owned()))
+    }
+
+    /// Why `entry` must be internal although its port was open: `local` sets something that may
+    /// guard it, or a service behind it. `asks` says that the user is asked for lost secrets.
+    pub fn unguarded(&self, entry: &Entry<'_>, local: Layout<'_>, asks: bool) -> Option<Hidden> {
+        let is_reached = |it: &&Entry<'_>| {
+            it.name == entry.name || self.proxies.kept_in_front_of(it) == Some(entry.name)
+        };
+        let reached = self.entries.iter().filter(is_reached);
+        let names = Vec::from_iter(reached.flat_map(|it| local.differences(it).guards(asks)));
+        if names.is_empty() {
+            return proxies::address_doubt(local.project, local.twin_of(entry)?)
+                .map(Hidden::Guarded);
+        }
+        let names = names.join(", ");
+        Some(Hidden::Guarded(format!("this machine may guard it with another value of {names}")))
+    }
+
+    /// How this layout's service differs from `other`, which is of the layout that is converted.
+    pub fn differences(&self, other: &Entry<'_>) -> Differences {
+        let compare = |own| Differences::of(other, own, self.has_own_variables);
+        self.twin_of(other).map(compare).unwrap_or_default()
+    }
+
+    fn twin_of(&self, other: &Entry<'_>) -> Option<&Entry<'_>> {
+        self.entries.iter().find(|entry| entry.name == other.name)
     }
 
     fn why_closed(&self, entry: &Entry<'_>) -> Hidden {
@@ -67,10 +102,8 @@ impl Layout<'_> {
     }
 
     /// Whether this layout has the service of `other`, and publishes less of it.
-    fn closes(&self, other: &Entry<'_>) -> bool {
-        let Some(entry) = self.entries.iter().find(|entry| entry.name == other.name) else {
-            return false;
-        };
+    pub fn closes(&self, other: &Entry<'_>) -> bool {
+        let Some(entry) = self.twin_of(other) else { return false };
         let open = self.open_ports(entry);
         let limited = entry.tcp_ports(&[Reach::Limited]);
         // A port that only a template's variables complete says nothing.
@@ -81,30 +114,19 @@ impl Layout<'_> {
     }
 }
 
-/// Whether `entry` is a web server that stays a service, but loses files that configure it.
-fn loses_configuration(entry: &Entry<'_>) -> bool {
-    let configures = |mount: &Mount<'_>| {
-        let is_clock = matches("^/etc/(localtime|timezone)$", mount.target);
-        !is_clock && matches(r"^/etc/|conf|Caddyfile|\.ht|docker", mount.target)
-    };
-    let is_server =
-        matches(WEB_SERVERS, short_name(entry.base())) || entry.base().contains("-apache");
-    is_server && (entry.mounts().iter().any(configures) || !entry.keys["configs"].is_null())
-}
-
-/// Whether `entry` took requests only through a proxy's labels, or only on some addresses.
-pub fn is_guarded(entry: &Entry<'_>) -> bool {
-    let takes_requests = entry.has_route() || !entry.published_ports().is_empty();
-    takes_requests && entry.tcp_ports(&[Reach::Public]).is_empty()
+/// Whether none of the `applications` was public, or one took requests only from some callers.
+pub fn are_guarded(applications: &[Entry<'_>]) -> bool {
+    let closed = applications.iter().filter(|it| it.tcp_ports(&[Reach::Public]).is_empty());
+    let closed = Vec::from_iter(closed);
+    let takes_requests = |entry: &&Entry<'_>| entry.has_route() || !entry.ports.is_empty();
+    !closed.is_empty() && closed.len() == applications.len() || closed.iter().any(takes_requests)
 }
 
 /// Makes all services of another provider's draft internal.
-pub fn hide_all(draft: &mut Draft) {
+pub fn hide_all(draft: &mut Draft, why: &str) {
     let mut hidden = Vec::new();
-    for service in draft.services.iter_mut().filter(|it| !it.ports.is_empty() || it.site.is_some())
-    {
+    for service in draft.services.iter_mut().filter(|service| service.is_public()) {
         service.is_internal = true;
-        let why = "the Compose file did not publish the application to everybody";
         hidden.push((service.name.clone(), Hidden::Guarded(why.to_owned())));
     }
     report(draft, &hidden);
@@ -112,16 +134,22 @@ pub fn hide_all(draft: &mut Draft) {
 
 /// Tells the user which services are internal, and how to publish them.
 pub fn report(draft: &mut Draft, hidden: &[(String, Hidden)]) {
-    let has_public = draft.services.iter().any(|it| !it.ports.is_empty() && !it.is_internal);
+    let has_public = draft.services.iter().any(|service| service.is_public());
     for (name, why) in hidden {
         let (state, why) = match why {
+            Hidden::Behind(proxy) => {
+                draft.check(format!(
+                    "service.{name} is internal: requests reach it through {proxy}"
+                ));
+                continue;
+            }
             Hidden::Unpublished if has_public => ("is internal", "it published no port"),
             Hidden::Unpublished => ("IS INTERNAL", "it published no port"),
             Hidden::Guarded(why) => ("IS INTERNAL", why.as_str()),
         };
         draft.check(format!(
-            "service.{name} {state}, because {why}: to let anybody reach it, remove its \
-             `proxy.internal`"
+            "service.{name} {state}, because {why}: to let anybody reach it, run \
+             `swell launch --publish {name}`"
         ));
     }
 }

@@ -152,6 +152,27 @@ fn of_nginx_server(server: &Directive, all: &[Directive]) -> Result<Vec<Forward>
         .collect())
 }
 
+/// The ports on which nginx takes plain HTTP on all addresses, and does more than redirect it to
+/// HTTPS. None if the configuration is not understood.
+pub fn plain_entrances(text: &str) -> Option<Vec<u16>> {
+    let top = parse(text, ";").ok()?;
+    let all = top.iter().chain(top.iter().flat_map(|it| &it.block));
+    let redirects =
+        |directive: &Directive| matches(r"\A(return|rewrite) .*https://", &directive.line());
+    let mut ports = Vec::new();
+    for server in all.filter(|it| it.name == "server" && !it.block.is_empty()) {
+        let root = server.block.iter().filter(|it| it.name == "location" && it.arguments == ["/"]);
+        if server.block.iter().chain(root.flat_map(|it| &it.block)).any(redirects) {
+            continue;
+        }
+        let listens = Vec::from_iter(server.block.iter().filter(|it| it.name == "listen"));
+        let is_plain = |it: &Directive| !matches(r" (ssl|quic|proxy_protocol)\b", &it.line());
+        ports.extend(listens.iter().filter(|it| is_plain(it)).filter_map(|it| entrance(it)));
+        ports.extend(listens.is_empty().then_some(80));
+    }
+    Some(ports)
+}
+
 /// The port of a `listen` on all addresses.
 fn entrance(listen: &Directive) -> Option<u16> {
     let address = listen.arguments.first()?;
@@ -220,7 +241,7 @@ pub fn of_caddy(text: &str) -> Result<Vec<Forward>, Doubt> {
 }
 
 /// The port of a site's address. None if the address has a path, or is one of the machine itself.
-fn entrance_of_site(site: &str) -> Option<u16> {
+pub fn entrance_of_site(site: &str) -> Option<u16> {
     let site = site.trim_end_matches(',');
     let found = regex(r"\A(https?://)?([\w*.-]*)(?::([0-9]+))?\z").captures(site)?;
     if found[2].ends_with("localhost") || found[2].starts_with("127.") {

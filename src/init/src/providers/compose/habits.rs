@@ -4,36 +4,99 @@ use super::{
     super::{apply_habits, dockerfile::Image},
     convert::Converter,
     entry::Entry,
+    manual,
 };
 use crate::{
-    app::App,
-    data,
+    address, data,
+    declared::Declared,
     draft::{Draft, Service, Task},
-    listening,
+    listening, procfile,
+    project::Project,
+    providers::app::{App, MIGRATES},
     secrets::{Source, is_own_key},
-    text::{matches, name_from},
+    stores::{Store, short_name},
+    text::{captures, file_name, matches, name_from, shell},
 };
 
 /// Variables with which a framework accepts the hosts and the headers that a gateway sends.
 const FOR_GATEWAY: &str = "HOSTS|^FORWARDED_|^PROTOCOL_HEADER$";
 
 impl Converter<'_> {
-    /// Adds what the main service's framework suggests, and Compose has no key for.
+    /// Adds to each built image what its framework suggests, and Compose has no key for.
     pub fn add_habits(&self, draft: &mut Draft, main: &str) {
-        let Some(entry) = self.entries.iter().find(|entry| entry.name == main) else { return };
+        let is_own = |entry: &&Entry<'_>| {
+            entry.built.is_some()
+                && self.proxies.entrance_of(entry).is_none()
+                && draft.services.iter().any(|service| service.name == name_from(entry.name))
+        };
+        let mut entries = Vec::from_iter(self.entries.iter().filter(is_own));
+        entries.sort_by_key(|entry| entry.name != main);
+        for (index, entry) in entries.iter().enumerate() {
+            if !entries[..index].iter().any(|earlier| earlier.has_image_of(entry)) {
+                self.add_habits_of(draft, entry);
+            }
+        }
+    }
+
+    /// Adds the release command that the project declares for other platforms, unless Compose has
+    /// its own. `project` is the directory in which the user is.
+    pub fn add_declared(&self, project: &Project<'_>, draft: &mut Draft, main: &str) {
+        let declared = Declared::of(project);
+        let service = draft.services.iter().position(|it| it.name == name_from(main));
+        let mut rest = "";
+        if let (Some(line), Some(index), None) = (&declared.release, service, &draft.before)
+            && draft.services[index].build.is_some()
+            && draft.tasks.iter().all(|task| task.settings.name != "migrate")
+        {
+            let mut settings = Service::named("migrate");
+            settings.command = procfile::command_of_line(draft, &mut settings, line);
+            draft.tasks.push(Task { service: name_from(main), settings });
+            draft.before = Some("migrate".to_owned());
+            rest = ", apart from a release command";
+        }
+        self.add_manual_migration(project, draft);
+        for file in declared.origins {
+            draft.skip(format!("{file}{rest}: Compose describes the services"));
+        }
+    }
+
+    fn add_manual_migration(&self, project: &Project<'_>, draft: &mut Draft) {
+        for entry in self.entries {
+            let service = name_from(entry.name);
+            let line = entry.command_line();
+            let migrates_itself = matches(MIGRATES, &line)
+                || entry.built.as_ref().is_some_and(|it| it.migrates_at_start(project, &line));
+            if draft.tasks.is_empty()
+                && !migrates_itself
+                && draft.services.iter().any(|it| it.name == service)
+                && let Some(settings) = manual::migration(project, entry)
+            {
+                draft.before = Some(settings.name.clone());
+                draft.check(manual::note(&settings));
+                draft.tasks.push(Task { service, settings });
+            }
+        }
+    }
+
+    fn add_habits_of(&self, draft: &mut Draft, entry: &Entry<'_>) {
         let Some(image) = &entry.built else { return };
         let mut app = App::new(&image.source(self.project), "", "");
         app.draft.build.dockerfile = Some(image.build.clone());
+        app.image_variables = image.variables();
+        app.runs_everything = image.runs_everything(self.project);
         apply_habits(&mut app);
 
-        for service in
-            draft.services.iter_mut().filter(|it| it.image.is_none() && !it.ports.is_empty())
-        {
+        for service in services_of(draft, image).filter(|it| it.takes_requests()) {
             if !service.probe.is_declared {
                 let path = app.web.probe.path.clone();
                 service.probe.path = path.or(Some(listening::probe_path(&app.code)));
             }
-            service.probe.host.clone_from(&app.web.probe.host);
+            service.other.extend(app.web.other.iter().map(|(key, value)| (*key, value.clone())));
+            if service.env.keys().any(|name| name.ends_with("ALLOWED_HOSTS")) {
+                app.draft.code_checks.retain(|note| !note.contains("ALLOWED_HOSTS"));
+            } else {
+                service.probe.host.clone_from(&app.web.probe.host);
+            }
             let for_gateway = app.web.env.iter().filter(|(name, _)| matches(FOR_GATEWAY, name));
             for (name, value) in for_gateway {
                 if !service.has_variable(name) {
@@ -42,10 +105,10 @@ impl Converter<'_> {
             }
         }
 
-        turn_off_debug(draft, &app.web);
+        turn_off_debug(draft, image, &app.web);
         add_own_keys(draft, image, &app.code);
 
-        let service = name_from(main);
+        let service = name_from(entry.name);
         let has_server = self.entries.iter().filter_map(Entry::store).any(|it| it.is_sql());
         let mut has_database = has_server && !knows_only_sqlite(&app.code);
         if !has_database
@@ -54,12 +117,15 @@ impl Converter<'_> {
         {
             has_database = keep_files(&mut app, main);
         }
+        services_of(draft, image).for_each(|service| keep_unless_mounted(service, &app.kept));
         if let Some(main) = draft.services.iter_mut().find(|it| it.name == service) {
             data::check_local_state(&mut app.draft, main, &app.code);
         }
-        let own = draft.services.iter_mut().filter(|it| it.image.is_none()).collect();
+        let own = services_of(draft, image).collect();
         let is_known_to_share = app.has_several_processes || image.starts_several_processes();
-        data::share_among_releases(own, is_known_to_share, &app.dependencies);
+        if app.may_run_twice() {
+            data::share_among_releases(own, is_known_to_share, &app.dependencies);
+        }
 
         for note in &app.draft.code_checks {
             draft.check(note);
@@ -68,9 +134,11 @@ impl Converter<'_> {
             && draft.tasks.is_empty()
             && draft.services.iter().any(|it| it.name == service)
             && !app.migration.is_empty()
+            && !app.runs_everything
             && !image.migrates_at_start(self.project, &entry.command_line())
         {
-            let settings = Service { command: app.migration, ..Service::named("migrate") };
+            let command = with_assets(app.migration, entry);
+            let settings = Service { command, ..Service::named("migrate") };
             draft.tasks.push(Task { service, settings });
             draft.before = Some("migrate".to_owned());
             draft.check("task.migrate is a guess from the framework; Compose runs no migration");
@@ -78,12 +146,67 @@ impl Converter<'_> {
     }
 }
 
-/// Gives the built services the values with which `web`'s framework turns off its debug pages. They
-/// replace those of Compose, because they follow from how the code reads them.
-fn turn_off_debug(draft: &mut Draft, web: &Service) {
+/// Lets Django's `migration` also fill the volume from which a proxy serves the assets of `entry`.
+fn with_assets(migration: Vec<String>, entry: &Entry<'_>) -> Vec<String> {
+    let line = migration.join(" ");
+    let has_volume = entry.mounts().iter().any(|it| !it.is_bind && it.target.contains("static"));
+    match line.strip_suffix(" migrate --noinput") {
+        Some(manage) if has_volume && !entry.command_line().contains("collectstatic") => {
+            shell(&format!("{line} && {manage} collectstatic --noinput"))
+        }
+        _ => migration,
+    }
+}
+
+/// Gives `main` the variables for its own address that the project's env files have in comments.
+pub fn add_suggested_address(
+    project: &Project<'_>,
+    entries: &[Entry<'_>],
+    draft: &mut Draft,
+    main: &str,
+) {
+    let Some(entry) = entries.iter().find(|entry| entry.name == main) else { return };
+    let Some(service) = draft.services.iter_mut().find(|it| it.name == name_from(main)) else {
+        return;
+    };
+    let image = short_name(entry.ready_image.as_deref().unwrap_or(main));
+    let own = format!("{}_URL", image.split('-').next().unwrap_or(image).to_uppercase());
+    let files = project.find(r"^([\w-]+/)?([\w.-]*\.env|\.env\.(example|sample))$");
+    let suggestion = r"^# ?([A-Z][A-Z0-9_]*)=https://[\w.-]*example\.com(?:,|/?$)";
+    for name in captures(suggestion, &project.read_all(&files)) {
+        if !service.has_variable(&name)
+            && let Some(url) = address::stand_in(if name == own { "URL" } else { &name }, "")
+        {
+            service.set(&name, url);
+        }
+    }
+}
+
+/// The services that run `image`.
+fn services_of<'d>(
+    draft: &'d mut Draft,
+    image: &'d Image,
+) -> impl Iterator<Item = &'d mut Service> {
+    draft.services.iter_mut().filter(|service| service.build.as_ref() == Some(&image.build))
+}
+
+/// Gives the services of `image` the values that turn off the debug pages of `web`'s framework.
+/// They replace those of Compose, because they follow from how the code reads them.
+fn turn_off_debug(draft: &mut Draft, image: &Image, web: &Service) {
     for (name, off) in web.env.iter().filter(|(name, _)| name.contains("DEBUG")) {
-        for service in draft.services.iter_mut().filter(|it| it.image.is_none()) {
+        for service in services_of(draft, image) {
             service.set(name, off);
+        }
+    }
+}
+
+/// Keeps those of `folders` for which Compose has no volume of the same name.
+fn keep_unless_mounted(service: &mut Service, folders: &[String]) {
+    for folder in folders {
+        let is_it = |path: &String| path.split('/').any(|part| part == file_name(folder));
+        if !service.data.values().flatten().any(is_it) {
+            service.keep(folder);
+            service.instances = Some(1);
         }
     }
 }
@@ -104,7 +227,7 @@ fn add_own_keys(draft: &mut Draft, image: &Image, code: &str) {
             continue;
         }
         let secret = draft.secrets.add_variable(&name, "");
-        for service in draft.services.iter_mut().filter(|service| service.image.is_none()) {
+        for service in services_of(draft, image) {
             service.set_secret(&name, secret.clone());
         }
     }
@@ -124,6 +247,31 @@ fn keep_files(app: &mut App<'_>, service: &mut Service) -> bool {
         service.instances = Some(1);
     }
     !service.data.is_empty()
+}
+
+/// Names the users with which services log in to a database, and which nothing creates.
+pub fn check_database_users(entries: &[Entry<'_>], draft: &mut Draft) {
+    for database in
+        entries.iter().filter(|it| it.image().is_some() && it.store().is_some_and(Store::is_sql))
+    {
+        if database.mounts().iter().any(|mount| mount.target.contains("initdb")) {
+            continue;
+        }
+        let name = database.name;
+        let known = captures(r"^\w*USER(?:NAME)?=(.*)", &database.environment_lines());
+        let url = format!(r"://(\w+)(?::[^@\s]*)?@{}[:/]", regex::escape(name));
+        let users = entries.iter().flat_map(|it| captures(&url, &it.environment_lines()));
+        for user in users {
+            if !known.contains(&user) && !["postgres", "root"].contains(&user.as_str()) {
+                draft.check(format!(
+                    "NOTHING CREATES THE USER {user} in {name}, unless the application does. A \
+                     service that cannot log in FAILS THE WHOLE ROLLOUT: before the first launch, \
+                     mount a script that creates the user in /docker-entrypoint-initdb.d, with \
+                     `files`; or remove that service, and what leads to it"
+                ));
+            }
+        }
+    }
 }
 
 /// Lets the user generate the passwords of accessories, unless the application has them built in.

@@ -4,56 +4,55 @@
 //! Each step marks the values that it has converted, or explained in a note. The last step reports
 //! all the others, so a key or a value that no step knows cannot be lost in silence.
 
+mod builds;
 mod choice;
 mod convert;
 mod development;
+mod differences;
 mod entry;
 mod exposure;
 mod forwarding;
 mod habits;
+mod kept;
+mod loan;
+mod manual;
+mod mounts;
+mod ports;
 mod proxies;
 
 use std::collections::BTreeSet;
 
-pub(super) use self::exposure::hide_all;
 use self::{
-    choice::Choice,
+    choice::{Choice, Local},
     convert::Converter,
+    development::{is_tool, runs_mounted_source},
     entry::{Entry, Reach},
     exposure::Layout,
     proxies::Proxies,
 };
-use super::{
-    Miss, Outcome,
-    dockerfile::{DEVELOPS, Image, http_port, port_of_image},
+pub use self::{
+    exposure::hide_all,
+    loan::{Loan, borrow},
 };
+use super::{Miss, Outcome};
 use crate::{
-    app::MIGRATES,
-    draft::{Draft, ImageBuild, Service, Task},
+    draft::{Draft, Service, Task},
     formats::{compose::Model, node::Node},
-    listening,
+    known_images, listening,
     project::Project,
-    secrets::{has_secrets, replace_markers},
-    stores::short_name,
+    providers::app::MIGRATES,
+    secrets::replace_markers,
     text::matches,
-    variables::{self, ForProduction},
+    variables::ForProduction,
 };
 
 /// The names that Compose files have.
-pub const FILES: &str = r"^((docker|deploy)/)?(docker-)?compose([.-][\w.-]+)?\.ya?ml$";
+pub const FILES: &str =
+    r"^((\.?[dD]ocker|deploy)/([\w-]+/)?)?(docker-)?compose([.-][\w.-]+)?\.ya?ml$";
 /// Maximum number of services that are read.
 const SERVICES_MAX: usize = 48;
 /// Maximum length of a service's name, which becomes part of patterns, in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// Images that help a developer, and must not become public.
-const TOOLS: &str = concat!(
-    "^(adminer|pgadmin4?|phpmyadmin|mongo-express|redis-commander|redisinsight|mailhog|mailpit|",
-    "maildev|mailcatcher|smtp4dev|watchtower|portainer(-ce)?|dozzle|flower|standalone-\\w+)$",
-);
-/// Commands that start such a tool in the application's own image.
-const TOOL_COMMANDS: &str = r"\bcelery\b.* flower( -|$)|^(flower|rq-dashboard|jupyter)\b";
-/// Images that contain a language, but no application.
-const LANGUAGES: &str = "^(node|python|ruby|golang|php|rust|maven|gradle|composer|bun|openjdk)$";
 
 /// Converts the project's Compose file.
 pub(super) fn draft(project: &Project<'_>) -> Outcome {
@@ -66,18 +65,18 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     let missing = values.missing;
 
     let mut entries = read_entries(&choice.project, &model, &mut draft);
-    if entries.iter().all(|entry| entry.store().is_some() || is_for_development(entry)) {
+    if entries.iter().all(|it| it.store().is_some() || is_tool(it) || runs_mounted_source(it)) {
         let why = "it runs only databases, tools, or source code that is mounted";
         return Err(give_way(&model, format!("{origin}: {why}")));
     }
-    for tool in entries.extract_if(.., |entry| is_for_development(entry)) {
-        leave_out(&mut draft, tool.name, tool.keys, "it is a tool for development");
-    }
+    builds::prefer_own_code(project, &mut entries, &mut draft);
+    let yields = development::why_it_yields(project, &choice, &entries);
+    draft.yields = yields.map(|why| format!("{origin}, apart from its accessories: {why}"));
+    remove_helpers(&choice.project, &mut entries, &mut draft);
     let proxies = Proxies::take(&choice.project, &mut entries);
-    proxies.report(&mut draft);
-    let main = choose_build(&mut entries, &mut draft);
-    entries.iter_mut().for_each(|entry| prefer_command_of_image(entry, &mut draft));
-    install_image(project, &entries, &mut draft);
+    proxies.report(&mut draft, &model.content, &entries);
+    entries.iter_mut().for_each(|entry| development::prefer_command_of_image(entry, &mut draft));
+    let main = choose_main(&entries, &proxies);
 
     let converter = Converter {
         project: &choice.project,
@@ -90,11 +89,17 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
         return Err(give_way(&model, format!("{origin}: none of its services keeps running")));
     }
     converter.add_tasks(&mut draft);
+    converter.add_declared(project, &mut draft, main);
     converter.add_habits(&mut draft, main);
+    builds::install(project, &entries, &mut draft);
     converter.mark_order_and_instances(&draft);
+    habits::add_suggested_address(&choice.project, &entries, &mut draft, main);
+    habits::check_database_users(&entries, &mut draft);
     habits::generate_passwords(&mut draft);
     development::review(&mut draft);
+    known_images::check(&mut draft);
     report_gaps(&model, &missing, &mut draft);
+    report_suggestions(&choice, &mut draft);
     report_unmarked(&model.content, &mut draft);
     name_secrets_in_notes(&mut draft);
     Ok(draft)
@@ -103,10 +108,9 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
 /// Leaves the project to the next provider, and tells it if the application was not public.
 fn give_way(model: &Model, why: String) -> Miss {
     let entry = |(name, _)| Entry::new(&model.content, name, None);
-    let is_application =
-        |entry: &Entry<'_>| entry.store().is_none() && !matches(TOOLS, short_name(entry.base()));
-    let mut applications = model.content["services"].entries().map(entry).filter(is_application);
-    if applications.any(|entry| exposure::is_guarded(&entry)) {
+    let is_application = |entry: &Entry<'_>| entry.store().is_none() && !is_tool(entry);
+    let applications = model.content["services"].entries().map(entry).filter(is_application);
+    if exposure::are_guarded(&Vec::from_iter(applications)) {
         Miss::Guarded(why)
     } else {
         Miss::Unusable(why)
@@ -115,10 +119,16 @@ fn give_way(model: &Model, why: String) -> Miss {
 
 /// Calls `work` with the layout that Compose would run on this machine, if that can be read.
 fn with_local_layout(choice: &Choice<'_>, work: impl FnOnce(Option<Layout<'_>>)) {
-    let Some(model) = choice.load_as_on_this_machine() else { return work(None) };
+    let mut values = Local::default();
+    let Some(model) = choice.load_as_on_this_machine(&mut values) else { return work(None) };
     let mut entries = read_entries(&choice.project, &model, &mut Draft::default());
     let proxies = Proxies::take(&choice.project, &mut entries);
-    work(Some(Layout { entries: &entries, proxies: &proxies }));
+    work(Some(Layout {
+        project: &choice.project,
+        entries: &entries,
+        proxies: &proxies,
+        has_own_variables: values.has_private,
+    }));
 }
 
 /// Reports what Compose reads in another way than the file's author may expect.
@@ -133,6 +143,17 @@ fn report_gaps(model: &Model, missing: &BTreeSet<String>, draft: &mut Draft) {
     if !names.is_empty() {
         let names = names.join(", ");
         draft.check(format!("these variables have no value, and were left empty: {names}"));
+    }
+}
+
+/// Names the variables that the template of an override file suggests in its comments.
+fn report_suggestions(choice: &Choice<'_>, draft: &mut Draft) {
+    let mut names = choice.suggested_variables();
+    draft.unset.extend(names.iter().cloned());
+    names.retain(|name| matches("TRUST|PROX(Y|IES)|LOADBALANCER", name));
+    if !names.is_empty() {
+        let names = names.join(", ");
+        draft.check(format!("the gateway is a reverse proxy, so you may have to set: {names}"));
     }
 }
 
@@ -166,8 +187,14 @@ fn name_secrets_in_notes(draft: &mut Draft) {
     }
 }
 
-/// Tells the user that the service `name` is not converted.
+/// Tells the user that the service `name` could not be converted.
 fn leave_out(draft: &mut Draft, name: &str, keys: &Node, why: &str) {
+    keys.mark();
+    draft.leave_out(name, why);
+}
+
+/// Tells the user that production does not need the service `name`.
+fn pass_over(draft: &mut Draft, name: &str, keys: &Node, why: &str) {
     keys.mark();
     draft.skip(format!("the service {name}: {why}"));
 }
@@ -181,152 +208,69 @@ fn read_entries<'m>(project: &Project<'_>, model: &'m Model, draft: &mut Draft) 
     for (name, keys) in model.content["services"].entries() {
         keys["profiles"].mark();
         let profiles = keys["profiles"].texts();
-        let built = if !profiles.is_empty() && !profiles.iter().any(|it| active.contains(it)) {
-            Err(format!("its profile `{}` is not active", profiles[0]))
-        } else if convert::replicas(keys).text() == Some("0") {
-            Err("it has no replicas".to_owned())
-        } else if name.len() > NAME_BYTES_MAX {
+        if !profiles.is_empty() && !profiles.iter().any(|it| active.contains(it)) {
+            pass_over(draft, name, keys, &format!("its profile `{}` is not active", profiles[0]));
+            continue;
+        }
+        if convert::replicas(keys).text() == Some("0") {
+            pass_over(draft, name, keys, "it has no replicas");
+            continue;
+        }
+        let built = if name.len() > NAME_BYTES_MAX {
             Err("its name is too long".to_owned())
         } else if entries.len() >= SERVICES_MAX {
             Err("the file has too many services".to_owned())
         } else {
-            read_build(project, name, keys, draft)
+            builds::read(project, name, keys, draft)
         };
         match built {
             Ok(built) => entries.push(Entry::new(&model.content, name, built)),
             Err(why) => leave_out(draft, name, keys, &why),
         }
     }
+    builds::follow_tags(&mut entries);
     entries
 }
 
-fn read_build(
-    project: &Project<'_>,
-    name: &str,
-    keys: &Node,
-    draft: &mut Draft,
-) -> Result<Option<Image>, String> {
-    // Beside a build, `image` only names the result.
-    keys["image"].mark();
-    let build = &keys["build"];
-    if build.is_null() {
-        return match keys["image"].text() {
-            Some(image) if matches(r"\A[A-Za-z0-9]([A-Za-z0-9_./:@-]*[A-Za-z0-9])?\z", image) => {
-                Ok(None)
-            }
-            _ => Err("it has neither `build` nor a complete `image`".to_owned()),
-        };
+/// Removes the services that only help a developer. A tool that another service calls stays, as an
+/// accessory, because that service may fail without it.
+fn remove_helpers(project: &Project<'_>, entries: &mut Vec<Entry<'_>>, draft: &mut Draft) {
+    let watchers = entries.iter().filter(|it| development::rebuilds_assets(project, it, entries));
+    let watchers = Vec::from_iter(watchers.map(|it| it.name));
+    for entry in entries.extract_if(.., |entry| watchers.contains(&entry.name)) {
+        pass_over(draft, entry.name, entry.keys, "it makes files that the built image has already");
     }
-    if !build["dockerfile_inline"].is_null() {
-        return Err("its Dockerfile is inline; move that into a file".to_owned());
+
+    let is_called = |tool: &Entry<'_>| {
+        tool.built.is_none() && entries.iter().any(|it| !is_tool(it) && it.names_host(tool.name))
+    };
+    let called =
+        Vec::from_iter(entries.iter().filter(|it| is_tool(it) && is_called(it)).map(|it| it.name));
+    for name in &called {
+        draft.check(format!("{name} is a tool for development: replace it by a real server"));
     }
-    let outside = "its build is outside the repository";
-    let context = build["context"].convert(|path| project.enter(path)).ok_or(outside)?;
-    let path = build["dockerfile"].convert(|path| context.locate(path)).ok_or(outside)?;
-    let target = build["target"].convert(|it| Some(it.to_owned())).filter(|it| !it.is_empty());
-    let mut image = ImageBuild { path, context: context.folder, target, ..ImageBuild::default() };
-    for (argument, node) in build["args"].entries() {
-        let Some(text) = node.text() else { continue };
-        let value = variables::concealed(draft, argument, text);
-        if has_secrets(&value) {
-            node.mark();
-            draft.skip(format!(
-                "{name}.build.args.{argument}: an image would keep this secret; mount it"
-            ));
-        } else if !value.is_empty() || !node.is_open {
-            node.mark();
-            image.args.insert(argument.to_owned(), value);
-        }
+    for tool in entries.extract_if(.., |entry| is_tool(entry) && !called.contains(&entry.name)) {
+        pass_over(draft, tool.name, tool.keys, "it is a tool for development");
     }
-    Image::read(project, image, draft).map(Some)
+    for entry in entries.extract_if(.., |entry| runs_mounted_source(entry)) {
+        leave_out(
+            draft,
+            entry.name,
+            entry.keys,
+            "it runs mounted source code; give it a Dockerfile",
+        );
+    }
 }
 
-fn runs_mounted_source(entry: &Entry<'_>) -> bool {
-    let is_language = entry.image().is_some_and(|image| matches(LANGUAGES, short_name(image)));
-    is_language && entry.mounts().iter().any(|mount| mount.is_bind)
-}
-
-/// Whether `entry` only helps a developer. Most such tools ask for no login.
-fn is_for_development(entry: &Entry<'_>) -> bool {
-    matches(TOOLS, short_name(entry.base()))
-        || matches(TOOL_COMMANDS, &entry.command_line())
-        || runs_mounted_source(entry)
-}
-
-/// Keeps the services of one build, because a pipeline builds one image. Returns the name of the
-/// main service.
-fn choose_build<'m>(entries: &mut Vec<Entry<'m>>, draft: &mut Draft) -> &'m str {
-    // A store that a Dockerfile only configures runs its base image.
-    for entry in entries.iter_mut().filter(|entry| entry.store().is_some()) {
-        if let Some(built) = entry.built.take() {
-            entry.ready_image = built.summary.base;
-            draft.skip(format!(
-                "{}: the accessory {} runs its base image",
-                built.build.path, entry.name
-            ));
-        }
-    }
+/// The name of the service that is most likely the application.
+fn choose_main<'m>(entries: &[Entry<'m>], proxies: &Proxies<'_>) -> &'m str {
     let rank = |entry: &&Entry<'_>| {
+        let is_helper =
+            entry.store().is_some() || is_tool(entry) || proxies.entrance_of(entry).is_some();
         let is_usual = matches("^(web|app|backend|api|server)", entry.name);
-        (entry.store().is_some(), entry.built.is_none(), !is_usual, entry.ports.is_empty())
+        (is_helper, entry.built.is_none(), !is_usual, entry.ports.is_empty())
     };
-    let Some(main) = entries.iter().min_by_key(rank) else { return "" };
-    let name = main.name;
-    let tag = main.keys["image"].text();
-    let Some(image) = main.built.clone() else { return name };
-
-    // Other services may run the built image by its tag.
-    for entry in entries.iter_mut().filter(|entry| tag.is_some() && entry.image() == tag) {
-        entry.built = Some(image.clone());
-    }
-    let is_other =
-        |entry: &Entry<'_>| entry.built.as_ref().is_some_and(|it| it.build != image.build);
-    for entry in entries.extract_if(.., |entry| is_other(entry)) {
-        let context = entry.built.map(|built| built.build.context).unwrap_or_default();
-        let remedy = if context == image.build.context {
-            format!("its Dockerfile, `target` or `args` differ from those of {name}")
-        } else {
-            format!("run `swell init` in ./{context} for a second pipeline")
-        };
-        entry.keys.mark();
-        draft.check(format!(
-            "the service {} IS LEFT OUT, because a pipeline builds one image: {remedy}",
-            entry.name
-        ));
-    }
-    name
-}
-
-fn install_image(project: &Project<'_>, entries: &[Entry<'_>], draft: &mut Draft) {
-    if let Some(image) = entries.iter().find_map(|entry| entry.built.as_ref()) {
-        if image.build.context.starts_with(&project.folder) {
-            draft.watched.clone_from(&project.folder);
-        }
-        image.install(draft);
-    } else if project.has("Dockerfile") {
-        draft.check("the services run ready images, and not the code of this repository");
-    }
-}
-
-/// Removes a command that replaces the image's server by one for development. The image's port
-/// takes the place of that server's.
-fn prefer_command_of_image(entry: &mut Entry<'_>, draft: &mut Draft) {
-    let Some(image) = entry.built.as_ref().filter(|it| it.has_command_for_production()) else {
-        return;
-    };
-    let Some(new) = image.port() else { return };
-    let Some(old) = http_port(&entry.published_ports()) else { return };
-    if !matches(DEVELOPS, &entry.command_line()) || entry.entry_point().is_some() {
-        return;
-    }
-    // If the file publishes the image's port as well, it has said who may reach that.
-    if !entry.published_ports().contains(&new) {
-        entry.ports.iter_mut().filter(|port| port.number == old).for_each(|port| port.number = new);
-    }
-    entry.ports.retain(|port| port.number == new);
-    entry.command = None;
-    entry.keys["command"].mark();
-    draft.skip(format!("{}.command: it is for development, so the image's own runs", entry.name));
+    entries.iter().min_by_key(rank).map_or("", |entry| entry.name)
 }
 
 impl Converter<'_> {
@@ -344,33 +288,28 @@ impl Converter<'_> {
 
     /// Whether `entry` is a store, or a ready image that only other services use.
     fn is_accessory(&self, entry: &Entry<'_>, main: &str) -> bool {
-        let is_needed = self.entries.iter().any(|other| other.dependency(entry.name).is_some());
-        let has_users =
-            !entry.tcp_ports(&[Reach::Public]).is_empty() || self.proxies.lead_to(entry);
-        entry.store().is_some()
-            || entry.built.is_none() && entry.name != main && is_needed && !has_users
-    }
-
-    /// The port on which `entry` serves HTTP.
-    fn http_port(&self, entry: &Entry<'_>) -> Option<u16> {
-        let line = entry.command_line();
-        let of_image = match &entry.built {
-            Some(built) => built.port(),
-            None => port_of_image(entry.base()),
+        let needs_it = |other: &Entry<'_>| {
+            other.dependency(entry.name).is_some() || other.names_host(entry.name)
         };
-        let has_own_command = !line.is_empty() && !self.proxies.lead_to(entry);
-        let of_image = if has_own_command { None } else { of_image };
-        let of_command =
-            if entry.built.is_some() { listening::port_in_command(&line) } else { None };
-        http_port(&entry.published_ports())
-            .or(self.proxies.port_of(entry))
-            .or(http_port(&entry.tcp_ports(&[Reach::Exposed])))
-            .or(of_command)
-            .or(of_image)
+        let has_users = !entry.tcp_ports(&[Reach::Public]).is_empty()
+            || self.proxies.lead_to(entry)
+            || self.proxies.entrance_of(entry).is_some();
+        // A worker must change together with the application whose image it runs.
+        let is_application =
+            self.entries.iter().any(|it| it.name == main && it.has_image_of(entry));
+        // An accessory has its directories for itself.
+        let shares_files = self.entries.iter().any(|other| other.shares_volume_with(entry));
+        let is_helper = entry.built.is_none() && !is_application && !has_users && !shares_files;
+        entry.store().is_some() || is_tool(entry) || is_helper && self.entries.iter().any(needs_it)
     }
 
     fn add_services(&self, draft: &mut Draft, main: &str, local: Option<Layout<'_>>) {
-        let layout = Layout { entries: self.entries, proxies: self.proxies };
+        let layout = Layout {
+            project: self.project,
+            entries: self.entries,
+            proxies: self.proxies,
+            has_own_variables: false,
+        };
         let mut entries: Vec<&Entry<'_>> =
             self.entries.iter().filter(|it| !self.is_one_shot(it)).collect();
         // Stores come first, so that a shared password is named after their variable.
@@ -386,16 +325,23 @@ impl Converter<'_> {
             }
 
             let port = self.http_port(entry);
-            if port.is_some() || self.proxies.lead_to(entry) {
+            let is_called = self.proxies.lead_to(entry) || self.has_web_server(entry);
+            if (port.is_some() || is_called) && !self.proxies.speak_no_http_to(entry) {
                 service.listen(port);
-                let why = layout.hidden(entry, port, local);
+                // A draft that yields to another provider's asks for nothing.
+                let unguarded = || layout.unguarded(entry, local?, draft.yields.is_none());
+                let why = layout.hidden(entry, port, local).or_else(unguarded);
                 service.is_internal = why.is_some();
                 hidden.extend(why.map(|why| (service.name.clone(), why)));
-                if port.is_none() {
+                if port.is_none() && !self.has_web_server(entry) {
                     draft.check(listening::unknown_port(&service.name));
                 }
             }
+            self.declare_other_ports(draft, entry, &mut service, local);
             self.convert_service(draft, entry, &mut service);
+            if let Some(local) = local {
+                local.differences(entry).apply(draft, &mut service);
+            }
             draft.services.push(service);
         }
         exposure::report(draft, &hidden);
@@ -411,11 +357,13 @@ impl Converter<'_> {
     }
 
     fn add_task(&self, draft: &mut Draft, entry: &Entry<'_>) {
-        let same_image = draft.services.iter().find(|it| it.image.as_deref() == entry.image());
+        let build = entry.built.as_ref().map(|image| &image.build);
+        let has_image =
+            |it: &&Service| it.image.as_deref() == entry.image() && it.build.as_ref() == build;
+        let same_image = draft.services.iter().find(has_image);
         let Some(service) = same_image.cloned() else {
             let why = "a task runs in the image of a service, and none has this one";
-            entry.keys.mark();
-            return draft.check(format!("the one-shot service {} IS LEFT OUT: {why}", entry.name));
+            return leave_out(draft, entry.name, entry.keys, why);
         };
         let mut settings = Service::named(entry.name);
         let is_new = draft.tasks.iter().all(|task| task.settings.name != settings.name);

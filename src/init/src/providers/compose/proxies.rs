@@ -1,18 +1,28 @@
-//! Takes the reverse proxies out of a Compose file, and finds out what each of them did.
+//! Finds the reverse proxies of a Compose file, and what each of them did. One that only forwards
+//! is taken out, because the gateway does that. One that does more stays a service.
 
 use super::{
     entry::{Entry, Reach},
     forwarding::{self, Doubt, Forward},
+    kept,
 };
 use crate::{
+    address_rules::{self, ServerFiles, WEB_SERVERS},
     draft::Draft,
+    formats::node::Node,
     project::Project,
     stores::short_name,
-    text::{capture, captures, file_name, join, matches, name_from, regex},
+    text::{capture, file_name, join, matches},
 };
 
-const PROXIES: &str =
-    "^(nginx(-proxy|-unprivileged)?|traefik|caddy|haproxy|certbot|acme-companion)$";
+const PROXIES: &str = concat!(
+    "^(nginx(-proxy|-unprivileged)?|openresty|traefik|caddy(-docker-proxy)?|haproxy|certbot|",
+    "acme-companion)$",
+);
+/// Those that only fetch certificates.
+const FOR_CERTIFICATES: &str = "^(certbot|acme-companion)$";
+/// Those that learn their routes from Docker, which a target does not have.
+const NEED_DOCKER: &str = "^(traefik|nginx-proxy|caddy-docker-proxy)$";
 /// Maximum number of files that are read for one proxy.
 const FILES_MAX: usize = 64;
 /// Maximum size of a proxy's configuration, in bytes.
@@ -36,61 +46,120 @@ const PLAIN_LINES: &str = concat!(
 /// The reverse proxies in front of the application, whose work the gateway takes over.
 #[derive(Default)]
 pub struct Proxies<'m> {
-    pub all: Vec<Proxy<'m>>,
+    /// Those that are taken out.
+    all: Vec<Proxy<'m>>,
+    /// Those that stay services.
+    kept: Vec<Kept<'m>>,
     /// The text of their configuration. It gives hints, but never makes a service public.
     configuration: String,
 }
 
-/// A reverse proxy.
-pub struct Proxy<'m> {
-    pub entry: Entry<'m>,
+/// A reverse proxy that stays a service.
+struct Kept<'m> {
+    name: &'m str,
+    /// What it does beside forwarding.
+    doubt: Doubt,
+    /// The text of its configuration and its variables.
+    configuration: String,
+    /// The names of the services that it waits for, if that text is missing.
+    awaited: Vec<&'m str>,
+    plan: kept::Plan,
+}
+
+/// A reverse proxy that is taken out.
+struct Proxy<'m> {
+    entry: Entry<'m>,
     /// What it forwards from its public ports, if that is all that it does.
     forwards: Result<Vec<Forward>, Doubt>,
 }
 
 impl<'m> Proxies<'m> {
-    /// Removes the proxies from `entries`, unless nothing but stores would remain.
+    /// Removes the proxies from `entries` that are not kept, unless only stores would remain.
     pub fn take(project: &Project<'_>, entries: &mut Vec<Entry<'m>>) -> Self {
         let mut proxies = Self::default();
         if entries.iter().all(|entry| is_proxy(project, entry) || entry.store().is_some()) {
             return proxies;
         }
-        for entry in entries.extract_if(.., |entry| is_proxy(project, entry)) {
+        let found = Vec::from_iter(entries.extract_if(.., |entry| is_proxy(project, entry)));
+        for mut entry in found {
             let files = Configuration::of(project, &entry);
-            proxies.configuration += &files.text;
-            proxies.configuration += &entry.environment_lines();
-            proxies.all.push(Proxy { forwards: files.forwards(&entry), entry });
+            let configuration = files.text.clone() + &entry.environment_lines();
+            proxies.configuration += &configuration;
+            match files.forwards(&entry) {
+                Err(doubt) if can_be_kept(&entry) => {
+                    let plan = kept::adapt(project, &mut entry, &files.text);
+                    let dependencies = entry.keys["depends_on"].entries().map(|(name, _)| name);
+                    let awaited =
+                        if files.text.is_empty() { dependencies.collect() } else { vec![] };
+                    proxies.kept.push(Kept {
+                        name: entry.name,
+                        doubt,
+                        configuration,
+                        awaited,
+                        plan,
+                    });
+                    entries.push(entry);
+                }
+                forwards => proxies.all.push(Proxy { forwards, entry }),
+            }
         }
         proxies
     }
 
-    /// Tells the user what is lost with the proxies.
-    pub fn report(&self, draft: &mut Draft) {
-        for Proxy { entry, .. } in &self.all {
+    /// Tells the user what becomes of the proxies. `entries` are the services that remain.
+    pub fn report(&self, draft: &mut Draft, content: &Node, entries: &[Entry<'_>]) {
+        for Proxy { entry, forwards } in &self.all {
             entry.keys.mark();
-            draft.skip(format!("the service {}: the gateway does the work of a proxy", entry.name));
+            if forwards.is_ok() || matches(FOR_CERTIFICATES, short_name(entry.base())) {
+                let name = entry.name;
+                draft.skip(format!("the service {name}: the gateway does the work of a proxy"));
+            } else {
+                draft.leave_out(entry.name, "it learns its routes from Docker");
+            }
         }
-        let has = |directives: &str| {
-            matches(&format!(r"(^|[;{{}}])\s*({directives})\b"), &self.configuration)
+        for Kept { name, doubt, configuration, plan, .. } in &self.kept {
+            draft.check(format!("the proxy {name} is kept, because it {doubt}"));
+            plan.notes.iter().for_each(|note| draft.check(format!("service.{name}: {note}")));
+            if address_rules::has_rule(configuration) {
+                draft.check(format!(
+                    "service.{name}: EVERY VISITOR HAS THE GATEWAY'S PRIVATE ADDRESS, so a rule \
+                     such as `allow 10.0.0.0/8` admits everybody: change it before you publish"
+                ));
+            }
+            for host in lost_hosts(content, entries).filter(|it| is_named(configuration, it)) {
+                draft.check(format!("service.{name}: ITS UPSTREAM {host} DOES NOT EXIST here"));
+            }
+        }
+    }
+
+    /// The port on which `entry` takes the gateway's requests, if it is a proxy that is kept.
+    pub fn entrance_of(&self, entry: &Entry<'_>) -> Option<u16> {
+        self.kept.iter().find(|kept| kept.name == entry.name).map(|kept| kept.plan.entrance)
+    }
+
+    /// The name of a kept proxy that sends requests to `entry`.
+    pub fn kept_in_front_of(&self, entry: &Entry<'_>) -> Option<&str> {
+        let names = [vec![entry.name], entry.aliases()].concat();
+        let leads_to = |kept: &&Kept<'_>| {
+            kept.awaited.contains(&entry.name)
+                || names.iter().any(|name| is_named(&kept.configuration, name))
         };
-        if has("fastcgi_pass|uwsgi_pass|php_fastcgi") {
-            draft.check("the proxy spoke FastCGI or uwsgi, but the gateway needs an application that serves HTTP");
-        }
-        if has("alias|root|file_server") {
-            draft.check(files_not_served(&self.configuration));
-        }
-        if has("auth_basic|auth_request|deny|basic_?auth|forward_auth") {
-            draft.check("THE PROXY RESTRICTED ACCESS, and the gateway does not: protect those paths in the application");
-        }
-        let route = r"location +(?:\^~ +)?(/[\w./-]+) *\{[^{}]*\bproxy_pass +http://([\w-]+)";
-        for found in regex(route).captures_iter(&self.configuration).take(FILES_MAX) {
-            let path = found[1].trim_end_matches('/');
-            let service = name_from(&found[2]);
-            draft.check(format!(
-                "the proxy sent {path} to {service}: for the same route, run \
-                 `swell domain add HOST{path} PIPELINE/ENVIRONMENT/{service}`"
-            ));
-        }
+        self.kept.iter().filter(|kept| kept.name != entry.name).find(leads_to).map(|it| it.name)
+    }
+
+    /// Whether a proxy speaks FastCGI or uwsgi to `entry`, and not HTTP.
+    pub fn speak_no_http_to(&self, entry: &Entry<'_>) -> bool {
+        let name = regex::escape(entry.name);
+        let upstream = format!(r"upstream\s+([\w.-]+)\s*\{{[^}}]*\b{name}\b");
+        let upstream = capture(&upstream, &self.configuration);
+        let upstream = upstream.map_or(name.clone(), |it| regex::escape(&it));
+        let passes = format!(r"\b((fastcgi|uwsgi)_pass|php_fastcgi)\s+({name}|{upstream})[:;\s]");
+        matches(&passes, &self.configuration)
+    }
+
+    /// The text of their configuration.
+    pub fn configuration(&self) -> &str {
+        &self.configuration
     }
 
     /// The ports of `entry` to which a proxy forwarded every request of the public.
@@ -98,6 +167,12 @@ impl<'m> Proxies<'m> {
         let names = [vec![entry.name], entry.aliases()].concat();
         let forwards = self.all.iter().flat_map(|proxy| proxy.forwards.iter().flatten());
         forwards.filter(|it| names.contains(&it.host.as_str())).map(|it| it.port).collect()
+    }
+
+    /// The ports of a developer's machine at which a proxy that is taken out led to `entry`.
+    pub fn local_ports_of(&self, entry: &Entry<'_>) -> Vec<u16> {
+        let ports = self.all.iter().flat_map(|proxy| &proxy.entry.ports).filter_map(|it| it.outer);
+        if self.open_ports(entry).is_empty() { Vec::new() } else { ports.collect() }
     }
 
     /// What the proxies did beside forwarding, as a sentence.
@@ -110,12 +185,13 @@ impl<'m> Proxies<'m> {
 
     /// Whether a proxy seems to have sent any requests to `entry`.
     pub fn lead_to(&self, entry: &Entry<'_>) -> bool {
-        let name = regex::escape(entry.name);
-        let is_named =
-            matches(&format!(r"(//|server +|proxy +){name}\b|={name}:"), &self.configuration);
+        if self.entrance_of(entry).is_some() {
+            return false;
+        }
         let is_awaited = self.all.iter().any(|proxy| proxy.entry.dependency(entry.name).is_some());
         entry.has_route()
-            || is_named
+            || is_named(&self.configuration, entry.name)
+            || self.kept_in_front_of(entry).is_some()
             || is_awaited && self.configuration.is_empty()
             || !self.open_ports(entry).is_empty()
     }
@@ -132,24 +208,62 @@ impl<'m> Proxies<'m> {
     }
 }
 
+/// Whether a proxy's `configuration` sends requests to the host `name`.
+fn is_named(configuration: &str, name: &str) -> bool {
+    let name = regex::escape(name);
+    let before = r"//|\b(server|\w+_pass|reverse_proxy|php_fastcgi|to)[ \t]+(\S+[ \t]+)?";
+    matches(&format!(r#"({before}){name}([:/;\s"']|$)|[ ="']{name}:\d"#), configuration)
+}
+
+/// The names that services had under Compose, and that lead nowhere after the conversion.
+fn lost_hosts<'m>(content: &'m Node, entries: &'m [Entry<'m>]) -> impl Iterator<Item = &'m str> {
+    // A service of an inactive profile did not exist under Compose either.
+    let started = content["services"].entries().filter(|(_, keys)| keys["profiles"].is_null());
+    let names = started.map(|(name, _)| name);
+    let exists = |name: &str| entries.iter().any(|it| crate::text::name_from(it.name) == name);
+    names.chain(entries.iter().flat_map(Entry::aliases)).filter(move |name| !exists(name))
+}
+
+fn can_be_kept(proxy: &Entry<'_>) -> bool {
+    let name = short_name(proxy.base());
+    !matches(FOR_CERTIFICATES, name) && !matches(NEED_DOCKER, name)
+}
+
+/// Whether `entry` is a web server.
+pub fn is_web_server(entry: &Entry<'_>) -> bool {
+    let name = short_name(entry.base());
+    matches(WEB_SERVERS, name) || name.contains("proxy") || entry.base().contains("apache")
+}
+
+/// Why `entry` may let some addresses in and keep others out. None if nothing suggests that.
+pub fn address_doubt(project: &Project<'_>, entry: &Entry<'_>) -> Option<String> {
+    let mut files = ServerFiles::new(project);
+    if let Some(image) = &entry.built {
+        files.add_build(&image.build.context, &image.text);
+    }
+    for mount in entry.mounts().iter().filter(|it| it.is_bind).take(FILES_MAX) {
+        files.add(project, mount.source, mount.target);
+    }
+    entry.configs.iter().take(FILES_MAX).for_each(|(from, to)| files.add(project, from, to));
+    if is_web_server(entry) {
+        let known = Configuration::of(project, entry);
+        let is_unread = known.is_too_large && is_proxy(project, entry)
+            || entry.mounts().len().max(entry.configs.len()) > FILES_MAX;
+        if is_unread {
+            return Some("its configuration is too large to be checked".to_owned());
+        }
+        files.add_server(&format!("{}\n{}", known.text, entry.command_line()));
+    }
+    files.doubt()
+}
+
 /// A web server whose image contains a site is an application.
-fn is_proxy(project: &Project<'_>, entry: &Entry<'_>) -> bool {
+pub fn is_proxy(project: &Project<'_>, entry: &Entry<'_>) -> bool {
     let has_site = entry.built.as_ref().is_some_and(|built| {
         let context = Project::new(project.view, &built.build.context);
         built.summary.base_images.len() > 1 || context.has("index.html")
     });
     matches(PROXIES, short_name(entry.base())) && !has_site
-}
-
-/// The note for a proxy whose `configuration` reads files from disk.
-fn files_not_served(configuration: &str) -> String {
-    let location = r"location +(?:\S+ +)?(/[\w./-]*) *\{[^{}]*\b(?:alias|root) ";
-    let paths = captures(location, configuration).join(", ");
-    let files = if paths.is_empty() { "some files" } else { &paths };
-    format!(
-        "NOTHING SERVES {files}, which the proxy read from disk: let the application do that; \
-         Django needs WhiteNoise and `collectstatic` for its assets, and a view for uploads"
-    )
 }
 
 /// The files that a proxy gets from its Dockerfile and its mounts.
@@ -160,6 +274,8 @@ struct Configuration {
     targets: Vec<String>,
     /// Whether something else configures the proxy too.
     is_partial: bool,
+    /// Whether some of them were not read.
+    is_too_large: bool,
 }
 
 impl Configuration {
@@ -176,6 +292,9 @@ impl Configuration {
                     mount.target.starts_with("/etc") && !matches(NO_CONFIGURATION, mount.target);
             }
         }
+        for (source, target) in proxy.configs.iter().take(FILES_MAX) {
+            files.add(project, source, target);
+        }
         let others = ["command", "entrypoint", "configs", "volumes_from"];
         files.is_partial |= others.iter().any(|key| !proxy.keys[key].is_null())
             || proxy.keys["volumes"].items().len() > proxy.mounts().len().min(FILES_MAX);
@@ -184,7 +303,8 @@ impl Configuration {
 
     fn add_copies(&mut self, context: &Project<'_>, dockerfile: &str) {
         for line in dockerfile.lines() {
-            match Vec::from_iter(line.split_whitespace())[..] {
+            let is_owner = |word: &&str| matches("^--(chown|chmod|link)", word);
+            match Vec::from_iter(line.split_whitespace().filter(|it| !is_owner(it)))[..] {
                 ["COPY", source, target] => {
                     let is_folder = target.ends_with('/') || target.ends_with("/conf.d");
                     let name =
@@ -199,33 +319,35 @@ impl Configuration {
 
     /// Adds the file or the directory `source`, which the container sees at `target`.
     fn add(&mut self, project: &Project<'_>, source: &str, target: &str) {
-        if matches(NO_CONFIGURATION, target) {
-            return;
-        }
         if project.has(source) {
             return self.add_file(project, source, target.to_owned());
         }
+        if matches(NO_CONFIGURATION, target) {
+            return;
+        }
         let paths = project.content_of(source);
         self.is_partial |= paths.is_empty() || paths.len() > FILES_MAX;
+        self.is_too_large |= paths.len() > FILES_MAX && target.contains("/etc/");
         for path in paths.into_iter().take(FILES_MAX) {
             self.add_file(project, &join(source, path), join(target, path));
         }
     }
 
     fn add_file(&mut self, project: &Project<'_>, path: &str, target: String) {
-        if matches(NO_CONFIGURATION, &target) {
+        let looks_like_one = matches(r"\.conf|Caddyfile|\.cfg$|\.htaccess$", file_name(path));
+        if matches(NO_CONFIGURATION, &target) && (!looks_like_one || target.starts_with("/etc/")) {
             return;
         }
         // A file that hides another leaves it open which of the two counts.
         self.is_partial |= !matches(LOADED, &target) || self.targets.contains(&target);
-        let looks_like_one = matches(r"conf|Caddyfile|\.cfg$", file_name(path));
-        if looks_like_one || matches(LOADED, &target) {
+        if looks_like_one || target.contains("/etc/") {
             let has_room = self.targets.len() < FILES_MAX;
             let text = if has_room { project.read(path) } else { String::new() };
             if has_room && self.text.len() + text.len() < CONFIGURATION_BYTES_MAX {
                 self.text += &format!("{text}\n");
             } else {
                 self.is_partial = true;
+                self.is_too_large = true;
             }
             self.targets.push(target);
         }

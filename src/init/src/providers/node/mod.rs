@@ -7,9 +7,9 @@ use serde_json::Value;
 use self::manager::Manager;
 use super::{Miss, Outcome};
 use crate::{
-    app::{App, COPY_ALL, MIGRATES},
     listening,
     project::Project,
+    providers::app::{App, COPY_ALL, MIGRATES},
     text::{capture, command_from, literal, matches, words},
     versions::Language,
 };
@@ -45,6 +45,8 @@ const GENERATORS: [(&str, &str, bool); 11] = [
 ];
 /// The adapter of a generated SvelteKit project, which chooses another one during the build.
 const AUTO_ADAPTER: &str = "@sveltejs/adapter-auto";
+/// The adapters of SvelteKit whose output runs on only one platform.
+const PLATFORM_ADAPTER: &str = "@sveltejs/adapter-(vercel|netlify|cloudflare)";
 /// Frameworks whose build writes a server: the package, the kind, and the command.
 const SERVERS: [(&str, &str, &str); 6] = [
     ("next", "Next.js", "next start"),
@@ -110,7 +112,7 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     let mut app = App::new(project, "Node.js", "package.json");
     habits(&mut app);
     let site = site(&app, &package);
-    if site.is_none() && app.web.command.is_empty() && !project.has("Procfile") {
+    if site.is_none() && app.web.command.is_empty() && app.declared.processes.is_empty() {
         let why = match package.has("@sveltejs/kit") {
             true => "SvelteKit needs adapter-node or adapter-static",
             false => "it has no script `start`, and builds no site",
@@ -157,7 +159,7 @@ pub(super) fn habits(app: &mut App<'_>) {
 
     let start = package.script("start").unwrap_or_default();
     let is_used = |name: &str| match name {
-        AUTO_ADAPTER => chooses_adapter(&project),
+        AUTO_ADAPTER => chooses_adapter(&project) || foreign_adapter(&project).is_some(),
         _ => package.has(name),
     };
     if let Some((_, kind, command)) = SERVERS.iter().find(|(name, ..)| is_used(name))
@@ -205,6 +207,12 @@ fn check_trust_in_gateway(app: &mut App<'_>, package: &Package) {
 /// Whether the project leaves the choice of its adapter to SvelteKit.
 fn chooses_adapter(project: &Project<'_>) -> bool {
     project.code(r"^(svelte|vite)\.config\.\w+$").contains(AUTO_ADAPTER)
+}
+
+/// The file that gives SvelteKit the adapter of another platform.
+fn foreign_adapter<'v>(project: &Project<'v>) -> Option<&'v str> {
+    let files = project.find(r"^(svelte|vite)\.config\.\w+$");
+    files.into_iter().find(|file| matches(PLATFORM_ADAPTER, &project.read(file)))
 }
 
 fn start_command(project: &Project<'_>, package: &Package) -> Vec<String> {
@@ -319,6 +327,12 @@ fn install_and_build(app: &mut App<'_>, package: &Package, manager: &Manager) {
         app.run(format!("cd ./{}", crate::text::quote(&app.subfolder)));
     }
 
+    if let Some(file) = foreign_adapter(&app.project) {
+        let version = version_of_adapter(app, package);
+        app.run(format!("{} add -D @sveltejs/adapter-node@{version}", manager.program));
+        app.run(format!("sed -E -i 's,{PLATFORM_ADAPTER},@sveltejs/adapter-node,' {file}"));
+        app.draft.check(format!("build.run replaces the adapter in {file} by adapter-node"));
+    }
     if package.has("prisma") {
         app.run("npx prisma generate");
         app.draft.build.hosts.push("binaries.prisma.sh:443".to_owned());
@@ -345,6 +359,21 @@ fn install_and_build(app: &mut App<'_>, package: &Package, manager: &Manager) {
     }
     if package.script("test").is_some_and(|test| !test.contains("no test specified")) {
         app.draft.build.test = Some("npm test".to_owned());
+    }
+}
+
+/// The major version of adapter-node that fits the project's SvelteKit.
+fn version_of_adapter(app: &mut App<'_>, package: &Package) -> &'static str {
+    let lock = app.project.read_all(&["pnpm-lock.yaml", "bun.lock"]);
+    let locked = capture(r"@sveltejs/kit@(\d+)\.", &lock).and_then(|major| major.parse().ok());
+    match locked.or(package.major_of("@sveltejs/kit")) {
+        Some(1) => "1",
+        Some(2) => "5",
+        Some(3) => "6",
+        _ => {
+            app.draft.check("build.run: choose a version of adapter-node that fits your SvelteKit");
+            "latest"
+        }
     }
 }
 

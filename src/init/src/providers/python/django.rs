@@ -3,31 +3,43 @@
 
 use super::{gunicorn, import_from};
 use crate::{
-    app::App,
+    address::allow_own_hosts,
     data,
-    project::{Project, without_comments},
+    project::without_comments,
+    providers::app::App,
     text::{capture, captures, join, matches, parent, words},
-    variables::{allow_own_hosts, first_read_by},
+    variables::first_read_by,
 };
 
 /// The name of the module that overrides settings.
 const OVERRIDES: &str = "swell_settings";
+/// Settings that send uploads to another server, whatever the variables say.
+const STORES_ELSEWHERE: &str = concat!(
+    r#"^(DEFAULT_FILE_STORAGE *= *|STORAGES *= *\{\s*["']default["']: *\{\s*["']BACKEND["']: *)"#,
+    r#"["'][\w.]*(storages\.|S3)"#,
+);
+/// Maximum number of assignments through which a path is followed.
+const ASSIGNMENTS_MAX: usize = 4;
 
 /// A project's settings.
 struct Settings {
     /// The directory of `manage.py`.
     root: String,
     module: String,
+    files: Vec<String>,
     text: String,
 }
 
 impl Settings {
-    fn find(project: &Project<'_>) -> Option<Self> {
+    fn find(app: &App<'_>) -> Option<Self> {
+        let project = &app.project;
         let manage = project.find(r"^([\w-]+/)?manage\.py$").into_iter().next()?;
         let root = parent(manage).to_owned();
         let entries = [project.find(r"(^|/)wsgi\.py$"), vec![manage]].concat();
         let default = r#"DJANGO_SETTINGS_MODULE['"]\s*,\s*['"]([\w.]+)"#;
-        let module = capture(default, &project.read_all(&entries));
+        let declared = app.value_of("DJANGO_SETTINGS_MODULE");
+        let module = declared.and_then(|it| capture(r"\A([\w.]+)\z", it));
+        let module = module.or_else(|| capture(default, &project.read_all(&entries)));
         let mut files = project.find(r"(^|/)settings(/\w+)?\.py$");
         let module = module.or_else(|| Some(module_of(&root, files.first()?)))?;
 
@@ -36,7 +48,8 @@ impl Settings {
         let is_variant =
             |path: &str| matches(r"/(dev\w*|local|test\w*|prod\w*|staging)\.py$", path);
         files.retain(|path| path.ends_with(&chosen) || !is_variant(path));
-        Some(Self { root, module, text: without_comments(&project.read_all(&files)) })
+        let text = without_comments(&project.read_all(&files));
+        Some(Self { root, module, files: files.into_iter().map(str::to_owned).collect(), text })
     }
 
     /// Each statement that assigns `name`, with the condition on the line above it.
@@ -55,7 +68,11 @@ fn module_of(root: &str, path: &str) -> String {
 /// Describes a Django project, and adds the packages that it needs. False for any other project.
 pub(super) fn describe(app: &mut App<'_>, needed: &mut Vec<&'static str>) -> bool {
     let project = app.project.clone();
-    let Some(settings) = Settings::find(&project) else { return false };
+    // Other frameworks have a `manage.py` too.
+    if app.depends_on("flask") && !app.depends_on("django") {
+        return false;
+    }
+    let Some(settings) = Settings::find(app) else { return false };
     let Some(wsgi) = project.find(r"^[\w/-]*wsgi\.py$").into_iter().next() else { return false };
     let manage = format!("python {}", join(&settings.root, "manage.py"));
     app.draft.kind = "Django".to_owned();
@@ -77,6 +94,7 @@ pub(super) fn describe(app: &mut App<'_>, needed: &mut Vec<&'static str>) -> boo
     allow_hosts(app, &settings, &mut overrides);
     app.keep_database = Some(keep_files);
     if !app.is_scripted() {
+        keep_uploads_of_image(app, &settings);
         return true;
     }
 
@@ -139,14 +157,14 @@ fn allow_hosts(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&str>
     let hosts = captures(r#"["'](\*|\.?[a-z0-9][a-z0-9.-]*)["']"#, &statements);
     if let Some(variable) = first_read_by(&statements).filter(|name| name.contains("HOST")) {
         let separator = if matches(r#"split\((["'] ["'])?\)"#, &statements) { " " } else { "," };
-        allow_own_hosts(&mut app.draft, &mut app.web, &variable, &[], separator);
+        allow_own_hosts(&mut app.web, &variable, &[], separator);
     } else if hosts == ["*"] {
         // Every host is allowed.
     } else if app.is_scripted() {
         overrides.push(r#"ALLOWED_HOSTS = os.environ["ALLOWED_HOSTS"].split(",")"#);
         let is_further = |host: &&str| !["*", ".localhost"].contains(host);
         let own: Vec<&str> = hosts.iter().map(String::as_str).filter(is_further).collect();
-        allow_own_hosts(&mut app.draft, &mut app.web, "ALLOWED_HOSTS", &own, ",");
+        allow_own_hosts(&mut app.web, "ALLOWED_HOSTS", &own, ",");
     } else {
         let host = hosts.iter().rfind(|host| *host != "*").map_or("localhost", String::as_str);
         app.web.probe.host = Some(host.trim_start_matches('.').to_owned());
@@ -170,7 +188,56 @@ fn redirect_sqlite(app: &App<'_>, overrides: &mut Vec<&str>) {
 }
 
 fn stores_uploads(app: &App<'_>) -> bool {
-    matches(r"models\.(File|Image)Field|wagtail", &app.code) && !app.depends_on("django-storages")
+    matches(r"models\.(File|Image)Field|wagtail", &app.code)
+        && !matches(STORES_ELSEWHERE, &app.code)
+}
+
+/// Keeps `MEDIA_ROOT` where it is, because the settings of an image cannot be overridden.
+fn keep_uploads_of_image(app: &mut App<'_>, settings: &Settings) {
+    if !stores_uploads(app) {
+        return;
+    }
+    let variable = first_read_by(&settings.statements("MEDIA_ROOT"));
+    let folder = match variable {
+        Some(variable) => app.value_of(&variable).map(str::to_owned),
+        None => settings.files.iter().find_map(|path| media_root(path, &app.project.read(path))),
+    };
+    match folder.filter(|it| it.starts_with("./") || data::can_be_mounted(it)) {
+        Some(folder) => {
+            app.draft.check_code(format!(
+                "uploads are kept only if MEDIA_ROOT is {folder} in the image, and in `data`"
+            ));
+            app.kept.push(folder);
+        }
+        None => app.draft.check_code(data::MEDIA_NOT_FOUND),
+    }
+}
+
+/// The directory that the settings file `path` with this `text` assigns to `MEDIA_ROOT`.
+fn media_root(path: &str, text: &str) -> Option<String> {
+    let mut expression = capture("^MEDIA_ROOT *= *(.*)", text)?;
+    let mut parts = Vec::new();
+    let mut steps_up = 0;
+    for _ in 0..ASSIGNMENTS_MAX {
+        let names = captures(r#"["']([^"']*)["']"#, &expression);
+        if names.iter().any(|name| !matches(r"\A/?\w[\w/-]*\z", name))
+            || steps_up > 0 && !names.is_empty()
+        {
+            return None;
+        }
+        parts.splice(..0, names);
+        steps_up += captures(r"(dirname\(|\.parent\b)", &expression).len();
+        if expression.contains("__file__") {
+            let folder = (0..steps_up).fold(path, |path, _| parent(path));
+            let is_inside = (1..=path.split('/').count()).contains(&steps_up) && !parts.is_empty();
+            return is_inside.then(|| format!("./{}", join(folder, &parts.join("/"))));
+        }
+        let Some(base) = capture(r"\b([A-Z][A-Z_]+)\b", &expression) else {
+            return Some(parts.join("/")).filter(|folder| folder.starts_with('/'));
+        };
+        expression = capture(&format!("^{base} *= *(.*)"), text)?;
+    }
+    None
 }
 
 /// Django itself serves static files only while it is debugged.
@@ -207,11 +274,8 @@ fn write_overrides(app: &mut App<'_>, settings: &Settings, overrides: &[&str]) {
 
 /// Keeps the SQLite file, unless the application got a database server.
 fn keep_files(app: &mut App<'_>) {
-    let Some(settings) = Settings::find(&app.project) else { return };
-    if !app.is_scripted() && stores_uploads(app) {
-        app.draft.check("the models store files: name the directory MEDIA_ROOT in `data`");
-    }
-    if app.has_database_server() {
+    let Some(settings) = Settings::find(app) else { return };
+    if app.has_database_server() || !app.is_scripted() && !app.web.data.is_empty() {
         return;
     }
     if app.is_scripted() && settings.text.contains("sqlite3") {

@@ -4,8 +4,8 @@ mod django;
 
 use super::{Miss, Outcome, node};
 use crate::{
-    app::{App, COPY_ALL},
     project::Project,
+    providers::app::{App, COPY_ALL, NO_WORKER},
     text::{capture, captures, matches, parent, quote, regex, words},
     versions::Language,
 };
@@ -42,7 +42,7 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     let origin = manifest(project).ok_or(Miss::Absent)?;
     let mut app = App::new(project, "Python", origin);
     let extras = describe(&mut app);
-    let has_no_server = app.web.command.is_empty() && !project.has("Procfile");
+    let has_no_server = app.web.command.is_empty() && app.declared.processes.is_empty();
     let is_site = has_no_server && is_mkdocs_site(project);
     if has_no_server && !is_site {
         let others = ["package.json", "go.mod", "Cargo.toml", "pom.xml", "index.html"];
@@ -243,7 +243,7 @@ fn replace_setup_command(app: &mut App<'_>) {
 }
 
 fn find_workers(app: &mut App<'_>) {
-    if !app.depends_on("celery|rq|django-rq|dramatiq|huey") || app.project.has("Procfile") {
+    if !app.depends_on("celery|rq|django-rq|dramatiq|huey") || !app.declared.processes.is_empty() {
         return;
     }
     let import_path = app.web.env.get("PYTHONPATH").cloned();
@@ -254,9 +254,7 @@ fn find_workers(app: &mut App<'_>) {
             let command = format!("celery --app {object} worker --concurrency 2");
             app.workers.push(("worker".to_owned(), words(&command)));
         }
-        None => {
-            app.draft.check("the project has a job queue, but no worker was found: add a service")
-        }
+        None => app.draft.check(NO_WORKER),
     }
 }
 

@@ -42,3 +42,11 @@ fn ignore_file_of_the_dockerfile_comes_first() {
     let names = ignore_file_names("deploy/web.Dockerfile", ".");
     assert_eq!(names, ["deploy/web.Dockerfile.dockerignore", ".dockerignore"]);
 }
+
+#[test]
+fn no_exception_brings_back_the_files_of_git() {
+    let ignore = Ignore::parse("!.git/HEAD\n!**").unwrap().without_git();
+    let paths = [".git/HEAD", "module/.git", ".github", "a.git"];
+    assert_eq!(paths.map(|path| ignore.excludes(path)), [true, true, false, false]);
+    assert!(!ignore.may_include_below(".git"));
+}

@@ -1,7 +1,7 @@
 //! Tests of the instructions that change files.
 
 use super::{actions, options, try_plan};
-use crate::{Action, Chmod, Copy, Mount, Network, Run, SCRIPT_PATH, Source};
+use crate::{Action, Chmod, Copy, Mount, Network, Options, Run, SCRIPT_PATH, Source};
 
 #[track_caller]
 fn run(instructions: &str) -> Run {
@@ -52,7 +52,7 @@ fn mounts_have_the_defaults_of_buildkit() {
         uid: 0,
         gid: 0,
     };
-    let id = text("/w/c");
+    let id = text("/w/c (7:0, 755)");
     let expected = [
         Mount::Bind {
             from: Source::Context,
@@ -84,7 +84,7 @@ fn sources_stay_inside_their_tree_and_destinations_are_absolute() {
     let several = copy("WORKDIR /w\nCOPY --chown=$UID:0 ../../etc /a/ . \"b c\" to");
     assert_eq!(several.sources, ["etc", "a", "", "b c"]);
     assert_eq!(several.destination.as_str(), "/w/to");
-    assert!(several.into_directory);
+    assert!(!several.into_directory, "as in BuildKit, the last source wins");
     assert_eq!(several.chown.unwrap(), "7:0");
     for (destination, is_directory) in [("a", false), ("a/", true), (".", true), ("a/.", true)] {
         assert_eq!(copy(&format!(r#"COPY ["x", "{destination}"]"#)).into_directory, is_directory);
@@ -118,4 +118,28 @@ fn mode_is_octal_or_symbolic() {
     ] {
         assert_eq!(Chmod::parse(text).unwrap().apply(before, is_directory), after, "{text}");
     }
+}
+
+#[test]
+fn heredoc_has_no_carriage_returns_if_the_whole_file_has_them() {
+    let script = |text: &str| {
+        let mut plan = try_plan(text, &options(&[])).unwrap();
+        let Action::Run(run) = plan.stages.remove(0).steps.remove(0).action else { panic!() };
+        run.argv[2].clone()
+    };
+    assert_eq!(script("FROM os\r\nRUN <<EOF\r\ntouch /made\r\nEOF"), "touch /made\n");
+    assert_eq!(script("FROM os\nRUN <<EOF\nmeant\r\nEOF\n"), "meant\r\n");
+}
+
+#[test]
+fn variable_of_the_build_needs_an_arg_and_yields_to_an_argument() {
+    let variables =
+        ["SWELL_COMMIT", "SWELL_REF", "SWELL_BUILD"].map(|it| (it.to_owned(), "build".to_owned()));
+    let options = Options { variables: variables.into(), ..options(&[("SWELL_REF", "given")]) };
+    let file =
+        "FROM os\nARG SWELL_COMMIT=none SWELL_REF\nCOPY a $SWELL_COMMIT-$SWELL_REF-$SWELL_BUILD";
+    let mut plan = try_plan(file, &options).unwrap();
+    let Action::Copy(copy) = plan.stages.remove(0).steps.remove(0).action else { panic!() };
+    assert_eq!(copy.destination, "/build-given-");
+    assert!(plan.warnings.is_empty());
 }

@@ -64,11 +64,14 @@ fn printed(file: &PipelineFile) -> String {
         }
     }
 
-    // Writing `stop.signal` overrides the image's signal.
+    // Writing `stop.signal` or `ports` overrides those of the image.
     for kind in ["service", "accessory"] {
         let sections = table.get_mut(kind).and_then(toml::Value::as_table_mut);
         for (_, section) in sections.into_iter().flat_map(|sections| sections.iter_mut()) {
             let section = section.as_table_mut().unwrap();
+            if section.remove("awaits_image_ports").is_some() {
+                section.remove("ports");
+            }
             if section.remove("inherits").is_some_and(|it| it.to_string().contains("stop-signal")) {
                 section["stop"].as_table_mut().unwrap().remove("signal");
             }

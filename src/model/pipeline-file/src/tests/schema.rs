@@ -149,6 +149,7 @@ fn parser_and_schema_know_the_same_keys() {
         ("[package]", "Package"),
         ("[service.a]", "Service"),
         ("[service.a]\ndata = ['rows']\n[service.a.backup]", "Backup"),
+        ("[service.a.build]", "ImageBuild"),
         ("[service.a.limits]", "Limits"),
         ("[service.a.health]", "Health"),
         ("[service.a.stop]", "Stop"),

@@ -86,7 +86,14 @@ pub enum BuildAction {
     RecordFacts { build: BuildId, attempt: u32, facts: Box<AttemptFacts> },
     /// Records the image that the live attempt built. The proposing server has verified its layers,
     /// and that the pipeline may have them.
-    RecordImage { build: BuildId, attempt: u32, built: Box<BuiltImage> },
+    RecordImage {
+        build: BuildId,
+        attempt: u32,
+        built: Box<BuiltImage>,
+        /// The name of the product. Empty for the image of `[build]`.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        name: String,
+    },
     /// Ends the build with its artifact, creates the release (`build.succeeded`, `release.created`)
     /// and creates the automatic rollouts. If cancellation was requested before, the build ends as
     /// canceled instead. Rejected before the upload phase.

@@ -31,13 +31,15 @@ pub struct Provenance<'a> {
 
 impl Provenance<'_> {
     /// Returns the in-toto statement. Its first subject is the artifact, and its second is the
-    /// artifact's bill of materials. A built image comes last.
+    /// artifact's bill of materials. Built images come last.
     pub fn statement(&self) -> Value {
         let Self { pipeline, build, attempt, .. } = self;
         let named = |name: &str, digest: Digest| json!({ "name": name, "digest": { "sha256": digest.hex() } });
         let mut subjects = vec![named("artifact", self.artifact)];
         subjects.extend(attempt.facts.sbom.map(|digest| named("sbom", digest)));
-        subjects.extend(attempt.built.iter().map(|built| named("image", built.image.digest)));
+        for (name, built) in attempt.products() {
+            subjects.push(named(format!("image {name}").trim_end(), built.image.digest));
+        }
 
         let repository = match &pipeline.source {
             Source::Hosted(name) => format!("urn:groundswell:repository:{name}"),
@@ -48,7 +50,8 @@ impl Provenance<'_> {
         ];
         dependencies.push(named(&pipeline.file, self.file));
         dependencies.extend(attempt.facts.image.map(|digest| named("image", digest)));
-        for (name, digest) in attempt.built.iter().flat_map(|built| &built.bases) {
+        let bases = attempt.products().flat_map(|(_, built)| &built.bases);
+        for (name, digest) in std::collections::BTreeSet::from_iter(bases) {
             let digest = json!({ "sha256": digest.hex() });
             dependencies.push(json!({ "name": "base image", "uri": name, "digest": digest }));
         }

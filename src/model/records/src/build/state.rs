@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
-use swell_pipeline_file::BuiltImage;
+use swell_pipeline_file::{BuiltImage, MAIN_IMAGE};
 use swell_values::{
     digest::Digest,
     ids::{BuildId, PipelineName, ReleaseId, RunnerName, TokenId},
@@ -283,6 +283,9 @@ pub struct Attempt {
     /// The image that the attempt built from a Dockerfile, once the servers have all its layers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub built: Option<Box<BuiltImage>>,
+    /// Its other products, by name: the images of single services, and their mounted files.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub built_others: BTreeMap<String, BuiltImage>,
     /// Why the servers made no release of what the attempt built. The attempt has then failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unusable_image: Option<UnusableImage>,
@@ -301,9 +304,21 @@ pub enum UnusableImage {
     Missing(String),
     #[error("`args` needs the entry point of `{0}`, which version 0.1.0 did not record")]
     EntryPointUnknown(String),
+    #[error("`{service}` has no `ports`, and its image exposes several: {}", numbers(ports))]
+    AmbiguousPorts { service: String, ports: Vec<u16> },
+}
+
+fn numbers(ports: &[u16]) -> String {
+    Vec::from_iter(ports.iter().map(u16::to_string)).join(", ")
 }
 
 impl Attempt {
+    /// All that the attempt has built and the servers have stored, by name.
+    pub fn products(&self) -> impl Iterator<Item = (&str, &BuiltImage)> {
+        let main = self.built.as_deref().map(|built| (MAIN_IMAGE, built));
+        main.into_iter().chain(self.built_others.iter().map(|(name, built)| (name.as_str(), built)))
+    }
+
     /// The attempt's objects in the content store. They are kept as long as the build is in state.
     pub fn content(&self) -> impl Iterator<Item = Digest> {
         self.log.into_iter().chain(self.facts.tests.and_then(|tests| tests.failures))

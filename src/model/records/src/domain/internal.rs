@@ -92,6 +92,9 @@ impl Record for CallableService {
 pub struct InternalSites {
     /// Each service with its [`CallableService::offset`].
     pub services: BTreeMap<ServiceKey, u16>,
+    /// The services that only their own pipeline may call.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub without_outside_callers: BTreeSet<ServiceKey>,
     /// The addresses of the cluster's targets. Empty while there is no service.
     pub targets: BTreeSet<IpAddr>,
 }

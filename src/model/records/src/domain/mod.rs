@@ -1,6 +1,7 @@
 //! The names under which users reach services, and the maintenance pages that replace them.
 
 mod action;
+mod addresses;
 mod frontend;
 mod internal;
 mod name;
@@ -9,6 +10,7 @@ mod state;
 
 pub use self::{
     action::{CertificateChoice, DomainAction, NewDomain},
+    addresses::PublicAddresses,
     frontend::{Frontend, GatewayFrontend, Hosts},
     internal::{CallableService, Exposure, INTERNAL_PORTS, InternalSites, internal_address},
     name::{DomainName, HostPattern},

@@ -175,5 +175,6 @@ impl Sites {
         self.domains.retain(|_, target| serves.covers(target.environment()));
         self.maintenance.retain(|deployment, _| serves.touches(deployment));
         self.internal.services.retain(|service, _| serves.contains(service));
+        self.internal.without_outside_callers.retain(|service| serves.contains(service));
     }
 }

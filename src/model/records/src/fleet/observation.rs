@@ -122,10 +122,12 @@ pub enum InstanceWarning {
     LayerFull,
     /// The agent may not create process namespaces.
     NoProcessNamespace,
+    /// The kernel has killed this many of the instance's processes for lack of memory.
+    MemoryKills(u32),
 }
 
 impl InstanceWarning {
-    const KINDS: usize = 4;
+    const KINDS: usize = 5;
     /// The longest path in a warning, in bytes.
     pub const PATH_BYTES_MAX: usize = 512;
 
@@ -135,6 +137,7 @@ impl InstanceWarning {
             Self::DisposableDatabase(_) | Self::DisposableVolume(_) => ConditionKind::DataAtRisk,
             Self::LayerFull => ConditionKind::LayerFull,
             Self::NoProcessNamespace => ConditionKind::IsolationReduced,
+            Self::MemoryKills(_) => ConditionKind::DeploymentWarning,
         }
     }
 
@@ -143,7 +146,7 @@ impl InstanceWarning {
             Self::DisposableDatabase(path) | Self::DisposableVolume(path) => {
                 path.len() <= Self::PATH_BYTES_MAX
             }
-            Self::LayerFull | Self::NoProcessNamespace => true,
+            Self::LayerFull | Self::NoProcessNamespace | Self::MemoryKills(_) => true,
         }
     }
 }

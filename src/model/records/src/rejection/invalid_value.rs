@@ -79,6 +79,8 @@ pub enum InvalidValue {
     ImageQuota { team: TeamName, images: u64, bytes: ByteSize },
     #[error("the pipeline file has `build.dockerfile`, but no image was built")]
     ImageNotBuilt,
+    #[error("an upload holds one image, but the pipeline file has several Dockerfiles, or `files`")]
+    UploadLacksProducts,
     #[error("{0}")]
     Image(UnusableImage),
     #[error("the address holds credentials, which every viewer would see")]

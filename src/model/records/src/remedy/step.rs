@@ -100,6 +100,8 @@ pub enum Step {
     RenameService,
     /// Writes `command` instead of `args` in swell.toml.
     WriteCommand,
+    /// Names the port for requests in swell.toml.
+    WriteHttpPort,
     /// Declares the directory of a database file as `data` or `disposable`.
     DeclareData,
     /// Limits the query of a gate to the pipeline's own metrics.

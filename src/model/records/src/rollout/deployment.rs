@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     data::TransferHold,
+    domain::PublicAddresses,
     failing_requests::{FailingRequests, RequestFault},
     flag::watch::FlagWatch,
     health::MemoryKill,
@@ -77,16 +78,39 @@ pub struct Rotation {
     pub allows_data_loss: bool,
 }
 
-/// The targets whose instances were started with a password that an accessory no longer has.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct OldPassword {
-    pub targets: RoaringBitmap,
-    /// When the password last changed.
-    pub since: Timestamp,
+/// A value that instances get at their start, and that can change without a release.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Setting {
+    /// The password of an accessory.
+    #[default]
+    Password,
+    /// `${url}` or `${domain}`.
+    Address,
 }
 
-impl OldPassword {
-    /// Whether no target holds an old password.
+impl Setting {
+    /// The stable name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Password => "password",
+            Self::Address => "address",
+        }
+    }
+}
+
+/// The targets whose instances were started with a value that has changed since.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct OutdatedSetting {
+    pub targets: RoaringBitmap,
+    /// When a value last changed.
+    pub since: Timestamp,
+    /// What has changed. A password counts before an address.
+    #[serde(default)]
+    pub setting: Setting,
+}
+
+impl OutdatedSetting {
+    /// Whether no target holds an old value.
     pub fn is_empty(&self) -> bool {
         self.targets.is_empty()
     }
@@ -164,9 +188,12 @@ pub struct Deployment {
     /// The rotation that waits for the open rollouts to end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Rotation>,
-    /// The targets that wait for a restart, because a password has changed.
-    #[serde(default, skip_serializing_if = "OldPassword::is_empty")]
-    pub old_password: OldPassword,
+    /// The targets that wait for a restart, because a password or the public address has changed.
+    #[serde(default, skip_serializing_if = "OutdatedSetting::is_empty")]
+    pub outdated: OutdatedSetting,
+    /// The addresses that its instances are told when they start.
+    #[serde(default, skip_serializing_if = "PublicAddresses::is_empty")]
+    pub addresses: PublicAddresses,
     /// Set from a restore until the state is known to be right. Meanwhile there is no `stable`
     /// release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -394,7 +421,8 @@ impl Deployment {
             memory_kill: None,
             hold: None,
             rotation: None,
-            old_password: OldPassword::default(),
+            outdated: OutdatedSetting::default(),
+            addresses: PublicAddresses::default(),
             detached: None,
             keepers: RoaringBitmap::new(),
             data_at_risk: RoaringBitmap::new(),

@@ -21,9 +21,9 @@ pub use self::{
     aggregate::Rollout,
     deployed::{accessories_of, deployments_of, deployments_with_accessories},
     deployment::{
-        Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, HISTORY_MAX, OldPassword,
-        PastRollout, Quarantined, Rotation, default_goal, deployment_key, irreversible_since,
-        running_rollback,
+        Deployment, DeploymentByPipeline, FORMER_RELEASES_KEPT, HISTORY_MAX, OutdatedSetting,
+        PastRollout, Quarantined, Rotation, Setting, default_goal, deployment_key,
+        irreversible_since, running_rollback,
     },
     reason::{
         BlockReason, BlownFuse, CarriedCounts, Disturbance, EndReason, Evidence, FailureCause,

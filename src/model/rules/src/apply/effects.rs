@@ -17,7 +17,8 @@ use super::tried;
 use crate::{
     authorization::weakening::PolicyChange,
     rollout::canary,
-    workload::placement::{AssignedInstances, AssignedService, Reported},
+    workload::placement::{AssignedInstances, AssignedService},
+    workload::reported::Reported,
 };
 
 /// Lists how `action` would change instances and protections. Empty if it would be rejected.

@@ -1,13 +1,14 @@
 //! Applies commands on builds, from the queue to the release.
 
-use swell_pipeline_file::{Oversize, PipelineFile};
+use swell_pipeline_file::{BuiltImage, MAIN_IMAGE, Oversize, PRODUCTS_MAX, PipelineFile};
 use swell_records::{
     build::{
-        ATTEMPTS_MAX, AttemptEnd, Build, BuildAction, BuildByCommit, BuildFailure, BuildState,
-        Cause, LossReason, OUTPUT_BYTES_MAX, Phase, PhaseRecord, PipelineLoad, QueuedByRef,
-        Resources, UnusableImage, cache::Reuse, queued_by_ref_prefix,
+        ATTEMPTS_MAX, Attempt, AttemptEnd, Build, BuildAction, BuildByCommit, BuildFailure,
+        BuildState, Cause, LossReason, OUTPUT_BYTES_MAX, Phase, PhaseRecord, PipelineLoad,
+        QueuedByRef, Resources, UnusableImage, cache::Reuse, queued_by_ref_prefix,
     },
     event::{DataKey, EventKind},
+    pipeline::Pipeline,
     rejection::{RefusedStep, Rejection, RuleError},
     repository::CommitId,
     tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
@@ -15,7 +16,7 @@ use swell_records::{
 };
 use swell_values::{
     digest::Digest,
-    ids::{BuildId, PipelineName},
+    ids::{BuildId, PipelineName, ServiceName},
     subject::Subject,
     units::ByteSize,
 };
@@ -106,9 +107,9 @@ pub(crate) fn apply<T: Tables>(
             last_attempt(&mut build)?.facts = (**facts).clone();
             save(context, build)
         }
-        BuildAction::RecordImage { build, attempt, built } => {
+        BuildAction::RecordImage { build, attempt, built, name } => {
             let mut build = live(context, *build, *attempt)?;
-            last_attempt(&mut build)?.built = Some(built.clone());
+            record_product(last_attempt(&mut build)?, name, built)?;
             save(context, build)
         }
         BuildAction::Succeed { build, attempt, artifact, file, log } => {
@@ -121,7 +122,10 @@ pub(crate) fn apply<T: Tables>(
             if build.state != BuildState::Uploading {
                 return Err(illegal(&build, RefusedStep::SucceedEarly));
             }
-            if let Some(image) = unusable_image(context.tables, &build.pipeline, file)? {
+            let mut file = PipelineFile::clone(file);
+            file.set_built(last_attempt(&mut build)?.products());
+            let pipeline = context.pipeline(&build.pipeline)?;
+            if let Some(image) = unusable_image(context.tables, &pipeline, &file)? {
                 let failure = BuildFailure {
                     phase: Phase::Package,
                     reason: image.to_string(),
@@ -131,11 +135,6 @@ pub(crate) fn apply<T: Tables>(
                 last_attempt(&mut build)?.unusable_image = Some(image);
                 return end_attempt(context, build, AttemptEnd::Failed(failure), *log);
             }
-            let mut file = PipelineFile::clone(file);
-            if file.build.dockerfile.is_some() {
-                file.build.pinned = last_attempt(&mut build)?.built.as_deref().cloned();
-            }
-            let pipeline = context.pipeline(&build.pipeline)?;
             if let Some(oversize) = pin::oversize(&*context.tables, &pipeline, &file)? {
                 let reason = oversize.to_string();
                 let hint = Oversize::HINT.to_owned();
@@ -422,14 +421,30 @@ fn cut_front(output: &str) -> String {
 /// Why no release can be made with the images that `file` names.
 fn unusable_image<T: Tables>(
     tables: &T,
-    pipeline: &PipelineName,
+    pipeline: &Pipeline,
     file: &PipelineFile,
 ) -> Result<Option<UnusableImage>, RuleError> {
-    if let Some(name) = pin::missing(tables, pipeline, file)? {
+    if let Some(name) = pin::missing(tables, &pipeline.name, file)? {
         return Ok(Some(UnusableImage::Missing(name.to_string())));
     }
-    let name = pin::without_entry_point(tables, pipeline, file)?;
-    Ok(name.map(|name| UnusableImage::EntryPointUnknown(name.to_string())))
+    if let Some(name) = pin::without_entry_point(tables, &pipeline.name, file)? {
+        return Ok(Some(UnusableImage::EntryPointUnknown(name.to_string())));
+    }
+    pin::ambiguous_ports(tables, pipeline, file)
+}
+
+/// A runner could name any product, so their number and their names are bounded here.
+fn record_product(attempt: &mut Attempt, name: &str, built: &BuiltImage) -> Result<(), RuleError> {
+    if name == MAIN_IMAGE {
+        attempt.built = Some(Box::new(built.clone()));
+        return Ok(());
+    }
+    let service = PipelineFile::service_of_files(name).unwrap_or(name);
+    attempt.built_others.insert(name.to_owned(), built.clone());
+    if service.parse::<ServiceName>().is_err() || attempt.built_others.len() > PRODUCTS_MAX {
+        return Err(invalid("image", "it belongs to no service of a pipeline file"));
+    }
+    Ok(())
 }
 
 fn cancel<T: Tables>(

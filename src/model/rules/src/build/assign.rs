@@ -49,6 +49,7 @@ pub(super) fn assign<T: Tables>(
         unisolated: None,
         facts: Default::default(),
         built: None,
+        built_others: Default::default(),
         unusable_image: None,
         log: None,
         end: None,

@@ -45,6 +45,7 @@ mod tests {
             unisolated: None,
             facts: Default::default(),
             built: None,
+            built_others: Default::default(),
             unusable_image: None,
             log: None,
             end: None,

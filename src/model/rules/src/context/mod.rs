@@ -335,6 +335,7 @@ impl<'a, T: Tables> Context<'a, T> {
         }
         self.forget_deleted_candidates(deployment)?;
         crate::network::service_names::callable::follow(self.tables, deployment)?;
+        crate::network::addresses::public::renew(self.tables, deployment)?;
         deployment.revision = self.index;
         self.tables.put(deployment)?;
         Ok(())

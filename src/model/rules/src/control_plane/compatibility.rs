@@ -16,10 +16,14 @@ struct Needs {
     gateways: bool,
 }
 
-/// No setting of a release is newer than the previous protocol version yet. A feature that older
-/// agents or gateways would ignore or misread adds its condition here.
-fn needs_of(_release: &Release) -> Needs {
-    Needs::default()
+/// A feature that older agents or gateways would ignore or misread adds its condition here.
+fn needs_of(release: &Release) -> Needs {
+    let mut needs = Needs::default();
+    for service in release.file.programs() {
+        needs.agents |= !service.mounted_files.is_empty() || !service.publish.is_empty();
+        needs.gateways |= service.proxy.timeout.is_some();
+    }
+    needs
 }
 
 /// Rejects `release` if a machine that would run or route it in `environment` is too old for it.
@@ -61,7 +65,10 @@ fn check_machines<T: ReadTables>(
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use swell_records::fleet::{FleetAction, outdated::Machine};
+    use swell_records::{
+        fleet::{FleetAction, outdated::Machine},
+        release::release_key,
+    };
     use swell_values::{ids::GatewayId, service::ServedServices, testing::name};
 
     use super::*;
@@ -70,6 +77,21 @@ mod tests {
     fn refusal(world: &World, needs: Needs) -> Option<String> {
         let checked = check_machines(&world.tables, &name("production"), &name("shop@1"), needs);
         checked.err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn published_port_needs_new_agents_and_a_timeout_needs_new_gateways() {
+        for (key, agents, gateways) in [
+            ("", false, false),
+            ("publish = ['2222:22']", true, false),
+            ("proxy.timeout = '2m'", false, true),
+        ] {
+            let keys = format!("[service.web]\nnetwork = 'private'\n{key}");
+            let (mut world, file) = World::with_fleet(1, &FILE.replace("[service.web]", &keys));
+            let release = world.release(1, &file);
+            let needs = needs_of(&world.get(release_key(&release)));
+            assert_eq!((needs.agents, needs.gateways), (agents, gateways), "{key}");
+        }
     }
 
     #[test]

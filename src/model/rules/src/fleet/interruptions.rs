@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swell_records::{
     condition::kind::LISTED_FOR,
     event::{DataKey, EventKind},
-    fleet::observation::{Observation, Report},
+    fleet::observation::{InstanceWarning, Observation, Report},
     health::MemoryKill,
     release::{Release, release_key},
     rollout::Deployment,
@@ -61,6 +61,14 @@ impl Interruptions {
         {
             self.killed.insert(report.deployment_id(), killed);
         }
+
+        // An instance may outlive the kill of one of its workers, and then reports no failure.
+        let earlier = survived_kills(&before.report);
+        for (key @ (release, service), count) in survived_kills(report) {
+            if earlier.get(&key).is_none_or(|known| count > *known) {
+                self.killed.insert(report.deployment_id(), (release.clone(), service.clone()));
+            }
+        }
     }
 
     /// Writes what was noted to the deployments.
@@ -86,6 +94,20 @@ impl Interruptions {
 
 fn restarts(report: &Report) -> u64 {
     report.instances.iter().map(|instance| u64::from(instance.restarts)).sum()
+}
+
+/// The processes that the running instances of each service have lost for lack of memory.
+fn survived_kills(report: &Report) -> BTreeMap<(&ReleaseId, &ServiceName), u64> {
+    let mut kills = BTreeMap::new();
+    for instance in &report.instances {
+        for warning in &instance.warnings {
+            if let InstanceWarning::MemoryKills(count) = warning {
+                *kills.entry((&instance.release, &instance.service)).or_default() +=
+                    u64::from(*count);
+            }
+        }
+    }
+    kills
 }
 
 fn note_reboot<T: Tables>(

@@ -28,7 +28,8 @@ use swell_values::{
 use crate::{
     control_plane::detachment::expected_services,
     network::routing::coverage::lacks_gateway,
-    workload::placement::{AssignedInstances, AssignedService, CountChange, Reported},
+    workload::placement::{AssignedInstances, AssignedService, CountChange},
+    workload::reported::Reported,
 };
 
 /// Counts of the targets that report one particular release.

@@ -22,7 +22,7 @@ use super::{
     plan::{PlanInput, steps::set_steps},
     processes::is_baking,
 };
-use crate::workload::placement::Reported;
+use crate::workload::reported::Reported;
 
 /// The most targets of an environment whose bakes follow its traffic.
 const SMALL_TARGETS_MAX: u32 = 3;

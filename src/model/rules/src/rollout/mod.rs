@@ -46,5 +46,5 @@ pub mod way_back;
 pub use self::{
     apply::{passwords::check_password_change, reconfigure::reconfigurable},
     stage_clock::{Stage, StageClock},
-    warm::old_password_targets,
+    warm::outdated_targets,
 };

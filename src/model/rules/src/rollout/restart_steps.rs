@@ -51,7 +51,7 @@ pub(crate) fn due_step<T: ReadTables>(
     // A restart of a single target may have named a cordoned target on purpose. A target with an
     // old password would fail its users, so a cordon does not spare it.
     if restart.total > 1 {
-        waiting -= cordoned_of(tables, &waiting)? - &deployment.old_password.targets;
+        waiting -= cordoned_of(tables, &waiting)? - &deployment.outdated.targets;
     }
     if waiting.is_empty() {
         return end(if restart.restarted + answers.healthy.len() > 0 {
@@ -63,7 +63,7 @@ pub(crate) fn due_step<T: ReadTables>(
 
     // A deploy would leave most users on the old password for as long as its canary bakes, and an
     // abort would send the others back to it.
-    let next = if waiting.is_disjoint(&deployment.old_password.targets) {
+    let next = if waiting.is_disjoint(&deployment.outdated.targets) {
         next_deploy(tables, deployment)?
     } else {
         Activity::QueuedDeploy
@@ -83,13 +83,13 @@ pub(crate) fn due_step<T: ReadTables>(
     Ok((!batch.is_empty()).then_some(RestartStep::Batch(batch)))
 }
 
-/// The targets whose restart with a new password may begin now. A lost target gets its restart when
-/// it returns. One that would lose a database file waits for a person's restart.
-pub(crate) fn due_for_password<T: ReadTables>(
+/// The targets whose restart with a changed setting may begin now. A lost target gets its restart
+/// when it returns. One that would lose a database file waits for a person's restart.
+pub(crate) fn due_for_setting<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
 ) -> Result<RoaringBitmap, TablesError> {
-    if deployment.old_password.is_empty()
+    if deployment.outdated.is_empty()
         || deployment.stable.is_none()
         || deployment.open_restart().is_some()
         || !precedence::allows(deployment, Activity::Restart)
@@ -97,7 +97,7 @@ pub(crate) fn due_for_password<T: ReadTables>(
         return Ok(RoaringBitmap::new());
     }
     let members = members(tables, &deployment.environment)?;
-    let marked = (&deployment.old_password.targets & &members) - &deployment.data_at_risk;
+    let marked = (&deployment.outdated.targets & &members) - &deployment.data_at_risk;
     let assigned = assigned_sets(deployment, None, &marked).into_values();
     connected_of(tables, &assigned.fold(RoaringBitmap::new(), |all, targets| all | targets))
 }

@@ -20,7 +20,7 @@ use swell_records::{
 use swell_values::ids::ServiceName;
 
 use super::blame::could_explain_requests;
-use crate::workload::placement::Reported;
+use crate::workload::reported::Reported;
 
 /// The most targets whose reports are read for each release.
 const SAMPLE_MAX: usize = 20;

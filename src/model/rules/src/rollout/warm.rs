@@ -7,7 +7,7 @@ use swell_records::{
     tables::{ReadTables, TablesError},
 };
 
-use crate::workload::placement::Reported;
+use crate::workload::reported::Reported;
 
 /// The old release can take over if it is ready on this percentage of the serving targets.
 const WARM_ENOUGH_PERCENT: u64 = 75;
@@ -22,7 +22,7 @@ pub(super) fn is_warm_enough<T: ReadTables>(
     deployment: &Deployment,
 ) -> Result<bool, TablesError> {
     let Some(split) = &deployment.split else { return Ok(false) };
-    if !old_password_targets(tables, deployment)?.is_empty() {
+    if !outdated_targets(tables, deployment)?.is_empty() {
         return Ok(false);
     }
     let members = members(tables, &deployment.environment)?;
@@ -55,14 +55,14 @@ pub(super) fn is_recalled<T: ReadTables>(
     Ok(ready > 0 && ready * 100 >= (on_their_way + left) * RECALLED_PERCENT)
 }
 
-/// The connected targets that still wait for their restart with a new password.
-pub fn old_password_targets<T: ReadTables>(
+/// The connected targets that still wait for their restart with a changed setting.
+pub fn outdated_targets<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
 ) -> Result<RoaringBitmap, TablesError> {
-    if deployment.old_password.is_empty() {
+    if deployment.outdated.is_empty() {
         return Ok(RoaringBitmap::new());
     }
-    let waiting = &deployment.old_password.targets & members(tables, &deployment.environment)?;
+    let waiting = &deployment.outdated.targets & members(tables, &deployment.environment)?;
     connected_of(tables, &waiting)
 }

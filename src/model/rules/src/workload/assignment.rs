@@ -206,7 +206,7 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                 let release = match self.releases.entry((name.clone(), id)) {
                     Entry::Occupied(kept) => kept.into_mut(),
                     Entry::Vacant(new) => {
-                        let release = desired_release(self.tables, name, &new.key().1)?;
+                        let release = desired_release(self.tables, deployment, &new.key().1)?;
                         new.insert(release.map(|release| release.as_in(deployment)))
                     }
                 };
@@ -277,12 +277,12 @@ fn deployments_in<T: ReadTables>(
 
 fn desired_release<T: ReadTables>(
     tables: &T,
-    environment: &EnvironmentName,
+    deployment: &Deployment,
     id: &ReleaseId,
 ) -> Result<Option<DesiredRelease>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
     let Some(artifact) = tables.get::<Artifact>(&key(release.artifact.hex().as_str()))? else {
         return Ok(None);
     };
-    Ok(Some(DesiredRelease::new(environment, &release, &artifact)))
+    Ok(Some(DesiredRelease::new(deployment, &release, &artifact)))
 }

@@ -1,6 +1,7 @@
 //! What runs on the targets, where it runs, and with which settings.
 //!
 //! - `placement`: on which targets each service runs, and how often
+//! - `reported`: how many instances of each service the targets have
 //! - `assignment`: the desired state of a target
 //! - `reconcile`: which instances are replaced next, and why
 //! - `precedence`: which activity of a deployment may go on
@@ -27,5 +28,6 @@ pub mod placement;
 pub mod port_leases;
 pub(crate) mod precedence;
 pub mod reconcile;
+pub(crate) mod reported;
 pub mod secret;
 pub mod task;

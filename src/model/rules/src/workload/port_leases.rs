@@ -106,12 +106,7 @@ pub(crate) fn refuse<T: ReadTables>(
     let Some(target) = tables.get::<Target>(&key(index))? else { return Ok(()) };
     let PortRange { first, last } = target.info.ports;
     let target = target.info.name;
-    let fixed = ports(release).find_map(|(service, port, kind)| match kind {
-        Port::Fixed(number) if (first..=last).contains(&number) => {
-            Some((service.clone(), port.clone(), number))
-        }
-        _ => None,
-    });
+    let fixed = fixed_ports(release).into_iter().find(|(.., it)| (first..=last).contains(it));
 
     Err(match fixed {
         Some((service, port, number)) => {
@@ -238,6 +233,17 @@ fn ports(release: &Release) -> impl Iterator<Item = (&ServiceName, &PortName, Po
     })
 }
 
+/// The ports of `release` that need a certain number on the target.
+fn fixed_ports(release: &Release) -> Vec<(ServiceName, PortName, u16)> {
+    let mut all = Vec::new();
+    for (service, settings) in &release.file.service {
+        all.extend(settings.fixed_ports().map(|(port, it)| (service.clone(), port.clone(), it)));
+        let Ok(key) = "publish".parse::<PortName>() else { continue };
+        all.extend(settings.publish.iter().map(|port| (service.clone(), key.clone(), port.outer)));
+    }
+    all
+}
+
 /// The ports of `release` that need a lease.
 pub fn auto_ports(release: &Release) -> BTreeSet<(ServiceName, PortName)> {
     let auto = ports(release).filter(|(_, _, kind)| *kind == Port::Auto);
@@ -321,10 +327,11 @@ impl ChunkLeases {
         let wanted = places.wanted;
         let own = own_leases(tables, chunk, environment, release)?;
         let has_all = own.iter().all(|leases| (wanted - leases.first_ports.targets()).is_empty());
+        let fixed_ports = fixed_ports(release);
         let fixed = |range: &PortRange| {
-            ports(release).any(|(_, _, kind)| matches!(kind, Port::Fixed(port) if (range.first..=range.last).contains(&port)))
+            fixed_ports.iter().any(|(.., number)| (range.first..=range.last).contains(number))
         };
-        if has_all && ports(release).all(|(_, _, kind)| kind == Port::Auto) {
+        if has_all && fixed_ports.is_empty() {
             return Ok(Self::default());
         }
 

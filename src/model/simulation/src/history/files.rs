@@ -121,6 +121,9 @@ impl History {
         if self.has(Feature::Secrets) {
             text += "secrets = { DB = 'db' }\n";
         }
+        if self.has(Feature::Sites) {
+            text += "env.SITE = '${url}'\n";
+        }
         text + &self.placement_keys()
     }
 

@@ -178,7 +178,12 @@ impl History {
             let bases = [(name(BASES[0]), base.digest)].into();
             let built =
                 BuiltImage { image: image.clone().into(), configuration: "{}".into(), bases };
-            BuildAction::RecordImage { build: build.id, attempt, built: Box::new(built) }
+            BuildAction::RecordImage {
+                build: build.id,
+                attempt,
+                built: Box::new(built),
+                name: String::new(),
+            }
         };
 
         let image = self.image(base.layers.clone());

@@ -162,6 +162,8 @@ impl History {
                 return Err(format!("liveness: {place} keeps its old release warm for ever"));
             }
 
+            self.check_addresses(&deployment)?;
+
             let members = self.members(&deployment.environment);
             for agent in self
                 .agents

@@ -2,11 +2,11 @@
 //! readings of failing requests.
 
 use swell_records::{
-    domain::{CertificateChoice, DomainAction, DomainTarget, NewDomain, Site},
+    domain::{CertificateChoice, Domain, DomainAction, DomainTarget, NewDomain, Site},
     failing_requests::{FailingRequests, RequestFault},
     flag::{FlagAction, FlagEdit, watch::FlagWatchStep},
     fleet::EnvironmentAction,
-    rollout::Deployment,
+    rollout::{Deployment, Setting},
 };
 use swell_values::{service::ServiceKey, testing::name};
 
@@ -37,7 +37,29 @@ impl History {
             7..=8 => return self.toggle_failing(deployment),
             _ => return self.change_flag(deployment),
         };
-        self.person(action).map(drop)
+        self.person(action)?;
+
+        let is_restarting =
+            |it: &Deployment| it.outdated.setting == Setting::Address && !it.outdated.is_empty();
+        if self.world.tables.records::<Deployment>().any(is_restarting) {
+            self.note("address changed");
+        }
+        Ok(())
+    }
+
+    /// No program is told a domain that leads elsewhere.
+    pub(super) fn check_addresses(&self, deployment: &Deployment) -> Step {
+        if deployment.pipeline.is_accessory() || !deployment.is_in_use() {
+            return Ok(());
+        }
+        let id = deployment.id();
+        let domains = Domain::leading_to(&self.world.tables, &id).unwrap();
+        for (_, url) in &deployment.addresses.named {
+            if !domains.iter().any(|domain| url.ends_with(domain.site.name.host())) {
+                return Err(format!("sites: {id} is told {url}, which does not lead to it"));
+            }
+        }
+        Ok(())
     }
 
     fn change_flag(&mut self, Deployment { environment, pipeline, .. }: Deployment) -> Step {

@@ -162,7 +162,8 @@ impl Checks {
             match &event.subject {
                 _ if event.kind.as_str().starts_with("instance.") => {}
                 Subject::Target(name) => self.affected.extend(state::target_number(tables, name)),
-                Subject::Environment(_) => affects_all = true,
+                // A domain changes the addresses that services are told.
+                Subject::Environment(_) | Subject::Domain(_) => affects_all = true,
                 _ => {
                     affects_all |= event.kind.is_rollout_transition()
                         || matches!(event.kind, RolloutTargetsAssigned | RolloutTargetsReverted);

@@ -118,6 +118,9 @@ pub struct ImageClaim {
     pub layers: Vec<ClaimedLayer>,
     /// The images that the Dockerfile named, with their digests.
     pub bases: BTreeMap<ImageName, Digest>,
+    /// The name of the product. Empty for the image of `[build]`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
 }
 
 impl ImageClaim {

@@ -12,7 +12,7 @@ use swell_records::{
 /// The names of the secrets that `phase` asks for. A phase that does not run asks for none.
 pub fn secrets_of_phase(file: &PipelineFile, phase: Phase) -> &[String] {
     let names = match phase {
-        Phase::Build if file.build.dockerfile.is_some() => Some(&file.build.secrets),
+        Phase::Build if file.builds_images() => Some(&file.build.secrets),
         Phase::Build => file.build.run.as_ref().map(|_| &file.build.secrets),
         Phase::Test => file.test.as_ref().map(|test| &test.secrets),
         Phase::Package => file.package.as_ref().map(|package| &package.secrets),

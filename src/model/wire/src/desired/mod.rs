@@ -8,7 +8,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use swell_pipeline_file::{Oversize, Port, Service};
+use swell_pipeline_file::{Oversize, Port, Service, Variable, expand_some};
 use swell_records::{
     fleet::observation::AssignedBy,
     placement::{Binding, Placement},
@@ -181,9 +181,10 @@ impl DesiredRelease {
         DeploymentId::new(&self.release.pipeline, &self.environment)
     }
 
-    /// `release` as it runs in `environment`, without the ports of any target. A release that is
+    /// `release` as it runs in `deployment`, without the ports of any target. A release that is
     /// too large to be sent is [withheld](Self::withheld).
-    pub fn new(environment: &EnvironmentName, release: &Release, artifact: &Artifact) -> Self {
+    pub fn new(deployment: &Deployment, release: &Release, artifact: &Artifact) -> Self {
+        let environment = &deployment.environment;
         let bare = Self::without_services(environment, release, artifact);
         if let Err(Oversize { bytes }) = release.file.check_size_in(environment) {
             let nothing = Digest::default();
@@ -205,7 +206,7 @@ impl DesiredRelease {
                 backup: Default::default(),
                 ..settings.clone()
             };
-            services.insert(name.clone(), DesiredService::new(settings, BTreeMap::new()));
+            services.insert(name.clone(), DesiredService::of(deployment, release, name, settings));
         }
         Self { services, ..bare }
     }
@@ -343,6 +344,25 @@ pub struct DesiredService {
 }
 
 impl DesiredService {
+    /// The service or task `name` of `release`, with the variables that only the servers know.
+    ///
+    /// They are filled in here, and not on the target, so that agents of every version can run it.
+    pub fn of(
+        deployment: &Deployment,
+        release: &Release,
+        name: &ServiceName,
+        mut settings: Service,
+    ) -> Self {
+        deployment.addresses.fill(&deployment.id(), &release.file, name, &mut settings);
+        let commit = release.commit.to_string();
+        for text in settings.texts_mut() {
+            *text = expand_some(text, |it| (*it == Variable::Commit).then(|| commit.clone()));
+        }
+        settings.env.entry("SWELL_COMMIT".to_owned()).or_insert(commit);
+        settings.build = None;
+        Self::new(settings, BTreeMap::new())
+    }
+
     /// One instance, without a binding of data.
     pub fn new(settings: Service, ports: BTreeMap<PortName, Vec<u16>>) -> Self {
         Self { settings, ports, count: one(), data: None }

@@ -46,7 +46,14 @@ pub struct TaskSpec {
     /// Whether the attempt was committed as started.
     pub is_started: bool,
     pub is_stopping: bool,
+    /// The instance that [`URL_VARIABLE`] names. The task may reach it even from a private network,
+    /// so the agent must not take it from the variable, which a pipeline can set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked: Option<std::net::SocketAddr>,
 }
+
+/// The variable that tells a rollout's task where an instance of the new release listens.
+pub const URL_VARIABLE: &str = "SWELL_URL";
 
 /// An agent's report on the end of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -223,7 +223,8 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
             configuration: String::new(),
             bases: Default::default(),
         });
-        BuildAction::RecordImage { build: running(world), attempt: 1, built }.into()
+        BuildAction::RecordImage { build: running(world), attempt: 1, built, name: String::new() }
+            .into()
     }),
     ("build end", |world, file| {
         let build = running(world);

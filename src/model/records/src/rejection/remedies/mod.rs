@@ -195,6 +195,7 @@ impl UnusableImage {
             Self::EntryPointUnknown(name) => {
                 remedies![Manage::ImportImageAgain(name.clone()), Step::WriteCommand]
             }
+            Self::AmbiguousPorts { .. } => remedies![Step::WriteHttpPort],
         }
     }
 }
@@ -267,6 +268,7 @@ fn invalid_value(value: &InvalidValue) -> Vec<Remedy> {
         ImageQuota { .. } => remedies![Manage::RemoveSomeImage],
         TooLarge(_) => remedies![Step::ShrinkRelease],
         ImageNotBuilt => remedies![Repeat::WithImage],
+        UploadLacksProducts => remedies![Step::PushChange],
         Image(image) => image.remedies(),
         CredentialsInSource => remedies![Manage::SetLogin],
     }

@@ -36,7 +36,7 @@ pub fn known_layers<T: ReadTables>(
     let mut layers: Vec<Layer> = Vec::new();
     let newest_first = Scan::prefix(key(pipeline.as_str())).backwards();
     for release in tables.scan::<Release>(&newest_first, RELEASES_MAX)? {
-        layers.extend(release.file.build.pinned.iter().flat_map(|built| &built.image.layers));
+        layers.extend(release.file.built().flat_map(|(_, built)| &built.image.layers));
     }
     for (name, digest) in bases {
         let base = image_for(tables, pipeline, &digest.to_string())?;

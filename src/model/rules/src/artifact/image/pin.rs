@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use swell_pipeline_file::{Oversize, PipelineFile, Service};
+use swell_pipeline_file::{AmbiguousPorts, MAIN_IMAGE, Oversize, PipelineFile, Service};
 use swell_records::{
     build::UnusableImage,
     pipeline::Pipeline,
@@ -83,7 +83,7 @@ fn check_entry_points(file: &PipelineFile) -> Result<(), RuleError> {
 
 /// Returns `file` with each image name pinned to the image that it currently refers to. A name that
 /// also appears in `base` keeps the image pinned there, so that a change of settings does not also
-/// bring in a new image. A service without a name gets the built image. Each service also gets
+/// bring in a new image. A service without a name gets its built image. Each service also gets
 /// its team. Every new release gets its file here, so this is where its size is checked.
 pub(crate) fn pin<T: Tables>(
     context: &mut Context<'_, T>,
@@ -115,28 +115,33 @@ pub(crate) fn would_pin_as<T: Tables>(
     file: &PipelineFile,
     pinned: &PipelineFile,
 ) -> Result<bool, RuleError> {
-    let mut file = file.clone();
-    super::network::resolve(tables, pipeline, &mut file)?;
-    let team = team_of_release(tables, &pipeline.name, None)?;
-    let built = file.build.pinned.as_ref().map(|built| built.image.digest);
-    file.build.pinned.clone_from(&pinned.build.pinned);
-
-    let services = file.service.values_mut().chain(file.accessory.values_mut());
-    for (service, earlier) in services.zip(pinned.programs()) {
-        let digest = match (&service.pinned, &service.image) {
-            (Some(uploaded), _) => Some(uploaded.digest),
-            (None, Some(name)) => {
-                image_for(tables, &pipeline.name, name.as_str())?.map(|image| image.digest)
+    match with_images(tables, pipeline, file, None, Some(file)) {
+        Ok((mut would, _)) => {
+            // An image that is imported again may have other layers with the same files.
+            let digest_of = |service: &Service| service.pinned.as_ref().map(|image| image.digest);
+            if !would.programs().map(digest_of).eq(pinned.programs().map(digest_of)) {
+                return Ok(false);
             }
-            (None, None) => built,
-        };
-        if digest != earlier.pinned.as_ref().map(|image| image.digest) {
-            return Ok(false);
+            would.set_built(pinned.built());
+            let services = would.service.values_mut().chain(would.accessory.values_mut());
+            for (service, earlier) in services.zip(pinned.programs()) {
+                service.pinned.clone_from(&earlier.pinned);
+            }
+            Ok(would == *pinned)
         }
-        service.pinned.clone_from(&earlier.pinned);
-        service.team = team.clone();
+        Err(RuleError::Rejected(_)) => Ok(false),
+        Err(error) => Err(error),
     }
-    Ok(file == *pinned)
+}
+
+/// The service of `file` whose image does not tell its port, if there is one.
+pub(crate) fn ambiguous_ports<T: Tables>(
+    tables: &T,
+    pipeline: &Pipeline,
+    file: &PipelineFile,
+) -> Result<Option<UnusableImage>, RuleError> {
+    let mut file = without_ports(tables, pipeline, file, None, None)?.0;
+    Ok(take_image_ports(&mut file).err())
 }
 
 /// The size of the release that [`pin`] would make of `file`, if that is too large. Changes
@@ -159,8 +164,10 @@ fn pin_keeping<T: Tables>(
     kept: Option<&PipelineFile>,
 ) -> Result<PipelineFile, RuleError> {
     let (file, new_images) = with_images(&*context.tables, pipeline, file, base, kept)?;
-    if file.build.dockerfile.is_some() && file.build.pinned.is_none() {
-        return Err(InvalidValue::ImageNotBuilt.into());
+    match file.missing_product().as_deref() {
+        Some(MAIN_IMAGE) => return Err(InvalidValue::ImageNotBuilt.into()),
+        Some(_) => return Err(InvalidValue::UploadLacksProducts.into()),
+        None => {}
     }
     check_entry_points(&file)?;
     file.check_size().map_err(InvalidValue::TooLarge)?;
@@ -179,39 +186,72 @@ fn with_images<T: Tables>(
     base: Option<&PipelineFile>,
     kept: Option<&PipelineFile>,
 ) -> Result<(PipelineFile, Vec<Arc<Image>>), RuleError> {
+    let (mut file, new_images) = without_ports(tables, pipeline, file, base, kept)?;
+    take_image_ports(&mut file).map_err(InvalidValue::Image)?;
+    Ok((file, new_images))
+}
+
+/// Like [`with_images`], but leaves open the ports that come from images.
+fn without_ports<T: Tables>(
+    tables: &T,
+    pipeline: &Pipeline,
+    file: &PipelineFile,
+    base: Option<&PipelineFile>,
+    kept: Option<&PipelineFile>,
+) -> Result<(PipelineFile, Vec<Arc<Image>>), RuleError> {
     let team = team_of_release(tables, &pipeline.name, base)?;
     let mut file = file.clone();
     super::network::resolve(tables, pipeline, &mut file)?;
     let mut new_images = Vec::new();
-
-    if let Some(base) = base {
-        file.build.pinned = base.build.pinned.clone();
-    } else if let Some(built) = &file.build.pinned {
-        new_images.push(Arc::clone(&built.image));
+    match base {
+        Some(base) => file.set_built(base.built()),
+        None => new_images.extend(file.built().map(|(_, built)| Arc::clone(&built.image))),
     }
-    let built = file.build.pinned.as_ref().map(|built| Arc::clone(&built.image));
 
-    for service in file.service.values_mut().chain(file.accessory.values_mut()) {
-        service.team = team.clone();
-        let mut earlier = kept.into_iter().flat_map(PipelineFile::programs);
-        service.pinned = earlier
-            .find(|earlier| earlier.image == service.image)
-            .and_then(|earlier| earlier.pinned.clone());
-
-        if service.pinned.is_some() {
-            continue;
-        }
-        let Some(name) = service.image.as_ref() else {
-            service.pinned = built.clone();
-            continue;
+    let mut images = Vec::new();
+    for (name, service) in file.named_programs() {
+        let built = |wanted: &str| file.built().find(|(name, _)| *name == wanted).map(|it| it.1);
+        let mut image = match (&service.image, kept_image(kept, service)) {
+            (None, _) => file.image_of(service).and_then(built).map(|it| Image::clone(&it.image)),
+            (Some(_), Some(kept)) => Some(kept),
+            (Some(name), None) => {
+                let image = image_for(tables, &pipeline.name, name.as_str())?
+                    .ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?
+                    .for_service();
+                new_images.push(Arc::new(image.clone()));
+                Some(image)
+            }
         };
-        let image = image_for(tables, &pipeline.name, name.as_str())?
-            .ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
-        let image = Arc::new(image.for_service());
-        new_images.push(Arc::clone(&image));
-        service.pinned = Some(image);
+        if let Some((image, files)) = image.as_mut().zip(built(&PipelineFile::name_of_files(name)))
+        {
+            image.layers.extend(files.image.layers.first());
+        }
+        images.push(image.map(Arc::new));
+    }
+
+    for (service, image) in file.service.values_mut().chain(file.accessory.values_mut()).zip(images)
+    {
+        service.team = team.clone();
+        service.pinned = image;
     }
     Ok((file, new_images))
+}
+
+/// The image that `kept` has pinned under the name that `service` names.
+fn kept_image(kept: Option<&PipelineFile>, service: &Service) -> Option<Image> {
+    kept?.programs().find(|earlier| earlier.image == service.image)?.bare_image()
+}
+
+fn take_image_ports(file: &mut PipelineFile) -> Result<(), UnusableImage> {
+    let services = file.service.iter_mut().map(|named| (named, false));
+    for ((name, service), is_accessory) in
+        services.chain(file.accessory.iter_mut().map(|it| (it, true)))
+    {
+        if let Err(AmbiguousPorts(ports)) = service.take_image_ports(is_accessory) {
+            return Err(UnusableImage::AmbiguousPorts { service: name.to_string(), ports });
+        }
+    }
+    Ok(())
 }
 
 /// Records the layers of `image` as artifacts.

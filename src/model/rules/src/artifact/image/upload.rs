@@ -11,7 +11,7 @@ use crate::context::invalid;
 
 /// Whether the image needs a name to tell which of the images in `file` it replaces.
 pub fn needs_name(file: &PipelineFile) -> bool {
-    file.build.dockerfile.is_none() && named_by_services(file).len() > 1
+    !file.builds_images() && named_by_services(file).len() > 1
 }
 
 /// Pins `image`, whose configuration is this JSON text, in `file`. It takes the place of the image
@@ -27,8 +27,9 @@ pub fn give(
     configuration: String,
 ) -> Result<(), RuleError> {
     let image = Arc::new(image.clone().for_service());
-    if file.build.dockerfile.is_some() {
-        file.build.pinned = Some(BuiltImage { image, configuration, bases: Default::default() });
+    if let Some(only) = file.image_builds().first().map(|(name, _)| name.to_string()) {
+        let built = BuiltImage { image, configuration, bases: Default::default() };
+        file.set_built([(only.as_str(), &built)]);
         return Ok(());
     }
 

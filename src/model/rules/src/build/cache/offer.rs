@@ -46,7 +46,7 @@ pub struct Unchanged {
 impl Unchanged {
     /// The objects that must still be in the content store.
     pub fn content(&self) -> Vec<Digest> {
-        let layers = self.release.file.build.pinned.iter().flat_map(|built| &built.image.layers);
+        let layers = self.release.file.built().flat_map(|(_, built)| &built.image.layers);
         let of_layers = layers.flat_map(|layer| [layer.digest, layer.manifest]);
         of_layers.chain([self.artifact.digest, self.artifact.manifest]).collect()
     }
@@ -64,10 +64,10 @@ impl Unchanged {
         if pin::missing(tables, &release.id.pipeline, &release.file)?.is_some() {
             return Ok(None);
         }
-        if let Some(image) = &release.file.build.pinned
-            && !built::is_current(tables, &release.id.pipeline, image)?
-        {
-            return Ok(None);
+        for (_, image) in release.file.built() {
+            if !built::is_current(tables, &release.id.pipeline, image)? {
+                return Ok(None);
+            }
         }
         let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
         let artifact = artifact.filter(|artifact| {

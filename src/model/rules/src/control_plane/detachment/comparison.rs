@@ -11,10 +11,7 @@ use swell_records::{
 use swell_values::ids::{DeploymentId, ReleaseId, RolloutId};
 
 use super::{Difference, difference::differences};
-use crate::workload::{
-    placement::{Reported, running},
-    task::release_of_jobs,
-};
+use crate::workload::{placement::running, reported::Reported, task::release_of_jobs};
 
 const RELEASES_LISTED_MAX: usize = 5;
 

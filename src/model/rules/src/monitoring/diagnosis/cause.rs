@@ -4,6 +4,7 @@ use strum::IntoStaticStr;
 use swell_records::{
     data::VolumeName,
     health::MemoryKill,
+    rollout::Setting,
     rollout::{TargetSample, migration::Migration, processes::RouteWarning},
 };
 use swell_values::{
@@ -36,7 +37,7 @@ pub enum Cause {
     /// The gateways had no instance to send the requests to.
     NoInstance,
     /// Instances have a password that their accessory no longer accepts.
-    OldPassword,
+    Outdated(Setting),
     MemoryKill(MemoryKill),
 
     /// This rollout has stopped the old instances, and a new one does not answer yet.
@@ -188,7 +189,7 @@ impl Cause {
             Self::Transfer | Self::Accessory { .. } | Self::MigrationRunning { .. } => 1,
             Self::TargetsAway(_) | Self::TargetStalls(_) | Self::CalleeFails(_) => 2,
             Self::MigrationBrokeBoth { .. } | Self::DataChanged { .. } => 4,
-            Self::OldPassword | Self::Flag(_) => 4,
+            Self::Outdated(_) | Self::Flag(_) => 4,
             Self::WithdrawalRunning { .. } | Self::RollbackRunning(_) | Self::MemoryKill(_) => 5,
             Self::TargetFails(_) | Self::RollbackMadeWorse(_) | Self::OutageElsewhere(_) => 6,
             Self::Release { .. } | Self::OldReleaseFails { .. } | Self::BothReleasesFail => 7,

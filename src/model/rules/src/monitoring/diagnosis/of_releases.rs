@@ -63,8 +63,8 @@ pub(super) fn known<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, Tab
     let flag = deployment.flag_watch.as_ref().and_then(|it| it.suspects().first().copied());
     let mut found = Vec::from_iter(flag.cloned().map(Cause::Flag));
 
-    if case.fault().is_some() && !deployment.old_password.is_empty() {
-        found.push(Cause::OldPassword);
+    if case.fault().is_some() && !deployment.outdated.is_empty() {
+        found.push(Cause::Outdated(deployment.outdated.setting));
     }
     if case.fault() == Some(RequestFault::NoInstance) && !case.has_crashes() {
         found.push(Cause::NoInstance);

@@ -5,7 +5,9 @@ use swell_records::{
     event::EventKind,
     fleet::{
         FleetAction,
-        observation::{Observation, Progress, Report, TargetFailure, observation_key},
+        observation::{
+            InstanceWarning, Observation, Progress, Report, TargetFailure, observation_key,
+        },
     },
     health::HealthState,
     remedy::Remedy,
@@ -158,6 +160,24 @@ fn memory_kill_warns_once_and_names_the_limit() {
     assert_eq!(kill.limit, Some(ByteSize(80 << 20)));
     assert_eq!(events_of(&world, EventKind::EnvironmentMemoryExhausted), 1);
     assert_eq!(remedies(&world), []);
+}
+
+#[test]
+fn memory_kill_that_an_instance_survives_is_noted_when_its_count_rises() {
+    let mut world = deployed_twice(APP);
+    let mut times = Vec::new();
+    for (restarts, kills) in [(0, 1), (1, 1), (1, 2)] {
+        world.now = world.now.plus(Millis::from_secs(100));
+        report_failure(&mut world, None, |report| {
+            report.failure = None;
+            report.instances[0].restarts = restarts;
+            report.instances[0].warnings = vec![InstanceWarning::MemoryKills(kills)];
+        });
+        let warnings = world.diagnosis().warnings;
+        let [Cause::MemoryKill(kill)] = warnings.as_slice() else { panic!("{warnings:?}") };
+        times.push(kill.at);
+    }
+    assert!(times[0] == times[1] && times[1] < times[2], "{times:?}");
 }
 
 /// Makes the job `report` due.

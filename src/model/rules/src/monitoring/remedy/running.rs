@@ -331,7 +331,7 @@ pub(super) fn for_change<T: ReadTables>(
         | Cause::TargetStalls(_)
         | Cause::Transfer
         | Cause::OutageEnded
-        | Cause::OldPassword
+        | Cause::Outdated(_)
         | Cause::RollbackRunning(_)
         | Cause::WithdrawalRunning { .. } => Vec::new(),
     })

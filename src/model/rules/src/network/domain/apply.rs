@@ -12,7 +12,7 @@ use swell_records::{
 use swell_values::{service::ServedServices, subject::Subject};
 use swell_wire::desired::StateVersion;
 
-use super::{DOMAINS_MAX, certificates, maintenance, ownership, restored};
+use super::{DOMAINS_MAX, certificates, following, maintenance, ownership, restored};
 use crate::context::{Context, Draft, invalid};
 
 /// A larger frontend is not recorded.
@@ -66,7 +66,7 @@ fn add<T: Tables>(context: &mut Context<'_, T>, new: &NewDomain) -> Result<Subje
     if let Some(former) = earlier.iter().find(|domain| domain.site != *site) {
         event.moved(&former.site.target, &site.target);
     }
-    for domain in earlier {
+    for domain in &earlier {
         context.tables.delete::<Domain>(&domain.key())?;
     }
     for redirect in redirects {
@@ -81,6 +81,9 @@ fn add<T: Tables>(context: &mut Context<'_, T>, new: &NewDomain) -> Result<Subje
         revision: context.index,
     })?;
     certificates::follow(context, site)?;
+    for target in earlier.iter().map(|domain| &domain.site.target).chain([&site.target]) {
+        following::follow(context, target)?;
+    }
     Ok(Subject::Domain(site.name.to_string()))
 }
 
@@ -167,6 +170,7 @@ fn remove<T: Tables>(
         context.tables.delete::<Domain>(&domain.key())?;
         announce(context, &domain.site, EventKind::DomainRemoved);
         certificates::release(context, &domain, &others)?;
+        following::follow(context, &domain.site.target)?;
     }
     Ok(subject)
 }

@@ -10,7 +10,7 @@ use swell_records::{
     tables::{ReadTables, Scan, Tables, TablesError, key},
 };
 
-use super::addresses::Frontends;
+use crate::network::addresses::Frontends;
 use crate::{
     context::{Context, invalid},
     network::certificate,

@@ -4,11 +4,11 @@
 //! - `certificates`: the certificates that come and go with domains
 //! - `maintenance`: turning the page on and off
 //! - `lifecycle`, `restored`: what follows from a rename, a removal or a restore
-//! - `addresses`: where users reach a deployment
+//! - `following`: the restart of programs whose address has changed
 
-pub mod addresses;
 pub(crate) mod apply;
 mod certificates;
+mod following;
 pub(crate) mod lifecycle;
 mod maintenance;
 pub(crate) mod ownership;

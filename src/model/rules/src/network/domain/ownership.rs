@@ -8,7 +8,7 @@ use swell_records::{
 };
 use swell_values::{ids::DeploymentId, service::ServiceKey};
 
-use super::addresses::Frontends;
+use crate::network::addresses::Frontends;
 
 /// Rejects `site` if one of its hosts leads to another owner: by a domain, by a gateway's own
 /// entry, or as the default name of a service.

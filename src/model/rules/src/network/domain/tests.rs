@@ -6,15 +6,18 @@ use swell_records::{
         CertificateChoice, Domain, DomainAction, DomainTarget, Frontend, Hosts, Maintenance,
         NewDomain, Site, Sites,
     },
-    fleet::{Environment, EnvironmentAction},
+    fleet::{Environment, EnvironmentAction, observation::Progress},
     pipeline::{Pipeline, PipelineAction},
     restore::RestoreAction,
     tables::{ReadTables as _, Scan, key},
 };
 use swell_values::{service::ServedServices, testing::name};
 
-use super::addresses::Frontends;
-use crate::testing::{FILE, World};
+use crate::network::addresses::Frontends;
+use crate::{
+    testing::{FILE, World},
+    workload::assignment::desired,
+};
 
 const SHOP: &str = "shop/production/web";
 const BLOG: &str = "blog/production/web";
@@ -203,4 +206,63 @@ fn only_addresses_that_a_gateway_serves_are_listed() {
             "http://web.shop.production.localhost:7480/"
         ]
     );
+}
+
+/// Two targets that run `shop` with `keys` in its service, behind `old.test`.
+fn behind_a_domain(keys: &str) -> World {
+    let text = FILE.replace("[service.web]", &format!("[service.web]\n{keys}"));
+    let (mut world, file) = World::with_fleet(2, &text);
+    world.ok(gateway(Hosts::default()));
+    world.ok(add(wanted("old.test", SHOP)));
+    world.deployed(1, &file);
+    world
+}
+
+/// The variable `SITE` and the probe's host that a target is sent.
+fn told(world: &World) -> String {
+    let state = desired(&world.tables, &world.get(key(0_u32)), world.index).unwrap();
+    let release = state.deployments.values().next().unwrap();
+    let web = &release.services.values().next().unwrap().settings;
+    format!("{} {}", web.env["SITE"], web.health.host.as_ref().unwrap())
+}
+
+/// Lets the leader and healthy agents work. Returns how many targets were restarted.
+fn restarted(world: &mut World) -> u64 {
+    for _ in 0..6 {
+        (0..2).for_each(|target| world.report_all(target, Progress::Healthy));
+        for action in world.due_actions() {
+            world.ok(action);
+        }
+    }
+    world.deployment().restart.map_or(0, |restart| restart.restarted)
+}
+
+#[test]
+fn program_keeps_its_first_domain_and_is_restarted_when_that_goes() {
+    let mut world = behind_a_domain("env.SITE = '${url}'");
+    world.ok(add(wanted("a-new.test", SHOP)));
+    assert_eq!(told(&world), "http://old.test:7480 old.test");
+    assert_eq!(restarted(&mut world), 0);
+
+    world.ok(remove("old.test"));
+    assert_eq!(told(&world), "http://a-new.test:7480 a-new.test");
+    assert_eq!(restarted(&mut world), 2);
+    assert!(world.deployment().outdated.is_empty());
+}
+
+#[test]
+fn domain_that_becomes_a_redirect_is_no_longer_told() {
+    let mut world = behind_a_domain("env.SITE = '${domain}'");
+    world.ok(add(wanted("new.test", SHOP)));
+    world.ok(redirect("old.test", "new.test"));
+    assert_eq!(told(&world), "new.test new.test");
+}
+
+#[test]
+fn program_that_never_asks_for_its_address_gets_only_another_probe() {
+    let mut world = behind_a_domain("env.SITE = 'fixed'");
+    world.ok(add(wanted("new.test", SHOP)));
+    world.ok(remove("old.test"));
+    assert_eq!(told(&world), "fixed new.test");
+    assert_eq!(restarted(&mut world), 0);
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swell_pipeline_file::PipelineFile;
 use swell_records::{
     domain::{CallableService, Exposure, INTERNAL_PORTS},
     fleet::{lost, members},
@@ -85,7 +86,7 @@ pub fn exposures<T: ReadTables>(
     let mut found = Vec::new();
     let mut has_siblings = false;
     for Release { file, .. } in present_releases(tables, deployment)? {
-        has_siblings |= file.service.len() > 1 || !file.task.is_empty();
+        has_siblings |= has_callers(&file);
         found.extend(file.service.iter().map(|(name, one)| (name.clone(), Exposure::of(one))));
     }
     if let Some(detachment) = &deployment.detached {
@@ -103,8 +104,13 @@ pub fn exposures<T: ReadTables>(
     Ok(merged)
 }
 
+/// Whether anything in `file` could call one of its services.
+pub(super) fn has_callers(file: &PipelineFile) -> bool {
+    file.programs().count() > 1 || !file.task.is_empty()
+}
+
 /// Reads the stable release, and that of the running rollout.
-pub(super) fn present_releases<T: ReadTables>(
+pub(crate) fn present_releases<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
 ) -> Result<Vec<Release>, TablesError> {

@@ -1,8 +1,9 @@
-//! The names that a deployment's services and tasks can call: its accessories, its own HTTP
+//! The names that a deployment's services and tasks can call: its accessories, its own
 //! services, and those of other pipelines that allow it. No name leaves its environment.
 
 pub(crate) mod callable;
 mod callees;
+mod direct;
 mod gateways;
 mod participant;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use swell_wire::names::{DeploymentNames, Destination};
 pub use self::{
     callable::{exposures, is_retired},
     callees::callees,
+    direct::DirectNames,
     gateways::Gateways,
     participant::Participant,
 };
@@ -55,7 +57,8 @@ pub fn in_environment(
 ) -> BTreeMap<PipelineName, DeploymentNames> {
     let mut names: BTreeMap<PipelineName, DeploymentNames> = BTreeMap::new();
     let mut add = |pipeline: &PipelineName, name: String, destination: &Destination| {
-        names.entry(pipeline.clone()).or_default().insert(name, destination.clone());
+        let known = names.entry(pipeline.clone()).or_default().entry(name).or_default();
+        known.ports.extend(destination.ports.clone());
     };
 
     for callable in services.iter().filter(|one| !is_retired(one)) {
@@ -77,6 +80,9 @@ pub fn in_environment(
     }
 
     for (pipeline, participant) in participants {
+        for (name, destination) in &participant.direct.destinations {
+            add(pipeline, name.to_string(), destination);
+        }
         if let Some(name) = pipeline.accessory()
             && let Some(destination) = &participant.accessory
         {

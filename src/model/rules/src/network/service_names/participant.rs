@@ -20,7 +20,7 @@ use swell_records::{
 use swell_values::ids::{PortName, ServiceName, TeamName};
 use swell_wire::names::Destination;
 
-use super::callable::present_releases;
+use super::{callable::present_releases, direct::DirectNames};
 
 /// A deployment that runs something.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub struct Participant {
     pub is_detached: bool,
     /// Where it is reached, if it is an accessory.
     pub accessory: Option<Destination>,
+    /// Where its services are reached without a gateway, if it is an application.
+    pub direct: DirectNames,
 }
 
 impl Participant {
@@ -54,10 +56,14 @@ impl Participant {
             Some(name) => Some(destination(tables, deployment, &name, &releases)?),
             None => None,
         };
+        let mut direct = DirectNames::default();
+        if !deployment.pipeline.is_accessory() && !is_detached {
+            direct = DirectNames::of(tables, deployment, &releases)?;
+        }
         let mut services = releases.iter().flat_map(|release| release.file.service.values());
         let is_private = services.any(Service::is_private);
         let team = Owned::Pipeline(deployment.pipeline.owner()).team(tables)?;
-        Ok(Some(Self { team, is_private, is_detached, accessory }))
+        Ok(Some(Self { team, is_private, is_detached, accessory, direct }))
     }
 }
 

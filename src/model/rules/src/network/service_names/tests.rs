@@ -22,7 +22,13 @@ const FILE: &str = "package.run = 'true'
     proxy.callers = ['till']";
 
 fn participant(team: &str) -> Participant {
-    Participant { team: Some(name(team)), is_private: true, is_detached: false, accessory: None }
+    Participant {
+        team: Some(name(team)),
+        is_private: true,
+        is_detached: false,
+        accessory: None,
+        direct: DirectNames::default(),
+    }
 }
 
 fn api(callers: &[&str]) -> CallableService {

@@ -124,7 +124,7 @@ pub(crate) fn adopt<T: Tables>(
         repin(context, stable, &accessory.environment, adopted.version_id(), why)?;
     }
     follower.follow(context)?;
-    restart::renew_passwords(context, &accessory.owner())?;
+    restart::renew_setting(context, &accessory.owner())?;
     Ok(Subject::Environment(accessory.environment.clone()))
 }
 

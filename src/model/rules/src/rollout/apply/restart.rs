@@ -8,7 +8,7 @@ use swell_records::{
     event::{DataKey, EventKind},
     fleet::{Target, connected_of, cordoned_of, members},
     rejection::{Rejection, RuleError},
-    rollout::{Deployment, Healing, Restart, RestartState},
+    rollout::{Deployment, Healing, Restart, RestartState, Setting},
     tables::{Tables, key},
 };
 use swell_values::{
@@ -21,7 +21,7 @@ use crate::{
     context::{Context, invalid},
     rollout::{
         healing,
-        restart_steps::{RestartStep, due_for_password, due_step},
+        restart_steps::{RestartStep, due_for_setting, due_step},
     },
     workload::{
         assignment::assigned_sets,
@@ -86,16 +86,19 @@ pub(crate) fn request<T: Tables>(
     begin(context, deployment, waiting, target, why)
 }
 
-/// Begins a restart of the targets that hold an old password. Does nothing if there are none,
+/// Begins a restart of the targets that hold an outdated setting. Does nothing if there are none,
 /// or if the restart has to wait.
-pub(super) fn renew_passwords<T: Tables>(
+pub(super) fn renew_setting<T: Tables>(
     context: &mut Context<'_, T>,
     id: &DeploymentId,
 ) -> Result<(), RuleError> {
     let deployment = Deployment::load(context.tables, id)?;
-    let waiting = due_for_password(context.tables, &deployment)?;
+    let waiting = due_for_setting(context.tables, &deployment)?;
     if !waiting.is_empty() {
-        let why = "the password of an accessory has changed".to_owned();
+        let why = match deployment.outdated.setting {
+            Setting::Password => "the password of an accessory has changed".to_owned(),
+            Setting::Address => "its public address has changed".to_owned(),
+        };
         begin(context, deployment, waiting, None, Some(&why))?;
     }
     Ok(())
@@ -183,7 +186,7 @@ pub(crate) fn advance<T: Tables>(
         take_step(context, &mut deployment, step)?;
         context.put_deployment(&mut deployment)?;
     } else {
-        renew_passwords(context, &deployment.id())?;
+        renew_setting(context, &deployment.id())?;
     }
     Ok(Subject::Environment(name.clone()))
 }
@@ -209,15 +212,15 @@ fn take_step<T: Tables>(
     let subject = Subject::Environment(deployment.environment.clone());
     let event = match step {
         RestartStep::Batch(batch) => {
-            deployment.old_password.targets -= &batch;
+            deployment.outdated.targets -= &batch;
             restart.waiting -= &batch;
             restart.batch = batch;
             context.event(subject, EventKind::EnvironmentRestartAdvanced)
         }
         RestartStep::End(state) => {
-            if state == RestartState::Failed && !deployment.old_password.is_empty() {
-                // The new password may be the wrong one, so a person decides about the others.
-                deployment.old_password.targets -= connected_of(context.tables, &restart.waiting)?;
+            if state == RestartState::Failed && !deployment.outdated.is_empty() {
+                // The new value may be the wrong one, so a person decides about the others.
+                deployment.outdated.targets -= connected_of(context.tables, &restart.waiting)?;
             }
             restart.state = state;
             restart.waiting = RoaringBitmap::new();

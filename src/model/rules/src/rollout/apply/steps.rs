@@ -240,7 +240,7 @@ fn put_accessory<T: Tables>(
     let follower = Follower::before(context.tables, application.clone())?;
     context.put_deployment(accessory)?;
     follower.follow(context)?;
-    restart::renew_passwords(context, &application)
+    restart::renew_setting(context, &application)
 }
 
 /// Keeps each target of `rollout` on the release that it is assigned now.
@@ -292,8 +292,8 @@ fn make_stable<T: Tables>(
     }
     hold::lift_after(context, deployment, rollout);
     traffic::complete(context, deployment, rollout)?;
-    if rollout.started_at > Some(deployment.old_password.since) {
-        deployment.old_password.targets -= replaced;
+    if rollout.started_at > Some(deployment.outdated.since) {
+        deployment.outdated.targets -= replaced;
     }
     let release = context.release(&rollout.release)?;
     task::lifecycle::confirm_migrations(context, &release, &rollout.environment)?;

@@ -33,7 +33,7 @@ use crate::{
     context::Context,
     rollout::{
         migration::may_have_changed_data,
-        warm::{is_warm_enough, old_password_targets},
+        warm::{is_warm_enough, outdated_targets},
     },
     workload::precedence::{self, Activity},
 };
@@ -314,7 +314,7 @@ pub(super) fn complete<T: Tables>(
         note_switch(deployment, context.at);
     }
     let is_held = deployment.rollback.is_some();
-    let holds_old_password = !old_password_targets(context.tables, deployment)?.is_empty();
+    let is_outdated = !outdated_targets(context.tables, deployment)?.is_empty();
     let Some(split) =
         deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held)
     else {
@@ -323,7 +323,7 @@ pub(super) fn complete<T: Tables>(
     let keep_warm =
         context.release(&rollout.release)?.file.deploy_to(&rollout.environment).keep_warm;
     enter(context, split, rollout.id, SplitPhase::Complete { until: context.at.plus(keep_warm) });
-    if keep_warm == Millis(0) || holds_old_password {
+    if keep_warm == Millis(0) || is_outdated {
         put_split_away(deployment);
     }
     Ok(())

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     monitoring::failure_rise::is_elevated,
     rollout::{bakes::crashing, warm::is_warm_enough},
-    workload::placement::Reported,
+    workload::reported::Reported,
 };
 
 /// A release that stays down for this long without any load is not merely overloaded.

@@ -25,8 +25,8 @@ use crate::{
         warm::is_warm_enough,
     },
     workload::{
-        placement::Reported,
         precedence::{self, Activity},
+        reported::Reported,
     },
 };
 

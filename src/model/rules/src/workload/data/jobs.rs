@@ -151,9 +151,10 @@ pub fn orders_for<T: ReadTables>(
         return Err(DataRejection::NotWorker.into());
     }
     let (release, artifact) = release_of(tables, volume)?;
-    let placement = Deployment::load(tables, &volume.deployment)?.placement;
+    let deployment = Deployment::load(tables, &volume.deployment)?;
+    let placement = &deployment.placement;
     let file = release.file.clone();
-    let mut release = DesiredRelease::new(&volume.deployment.environment, &release, &artifact);
+    let mut release = DesiredRelease::new(&deployment, &release, &artifact);
     release.services.retain(|_, service| volume.is_used_by(&service.settings.data));
     for (name, service) in &mut release.services {
         service.data = placement.binding(name, target).map(DesiredData::from);

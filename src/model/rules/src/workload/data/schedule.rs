@@ -8,7 +8,7 @@ use swell_records::{
 use swell_values::units::{Millis, Timestamp};
 
 use super::{jobs::is_ready, volumes::settings_of};
-use crate::workload::placement::Reported;
+use crate::workload::reported::Reported;
 
 /// How long a snapshot gives way to a rollout, which may replace the instance that it would copy.
 const YIELDS_FOR: Millis = Millis::from_secs(3600);

@@ -37,8 +37,9 @@ use crate::{
     context::Context,
     workload::{
         data_at_risk,
-        placement::{Reported, moves},
+        placement::moves,
         precedence::{self, Activity},
+        reported::Reported,
         task,
     },
 };

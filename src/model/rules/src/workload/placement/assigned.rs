@@ -15,8 +15,9 @@ use swell_records::{
 };
 use swell_values::ids::{ReleaseId, ServiceName};
 
-use super::{Reported, homes, pool};
+use super::{homes, pool};
 use crate::workload::assignment::assigned_sets;
+use crate::workload::reported::Reported;
 
 /// The instances that the targets of a deployment should run now.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -18,13 +18,14 @@ use swell_values::{
 };
 
 use super::{
-    AssignedInstances, Reported,
+    AssignedInstances,
     assigned::services_of,
     bind::{self, Selector},
     pool::Pool,
     restored::data_holders,
     spread::{Spread, offset_of},
 };
+use crate::workload::reported::Reported;
 use crate::workload::{
     availability,
     precedence::{self, Activity},

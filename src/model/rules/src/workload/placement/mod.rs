@@ -1,7 +1,7 @@
 //! The placement of a deployment: on which targets each service runs, and how many times on each.
 //! Desired states, health, rollouts, drains, tasks, logs and secrets all read this one placement.
 //!
-//! - `pool`, `reported`, `assigned`: what the rules read
+//! - `pool`, `assigned`: what the rules read
 //! - `decide`, with `spread` and `bind`: where instances should run
 //! - `update`, `apply`, `moves`: the commands that change a placement
 //! - `departures`: when a target that leaves may stop its instances
@@ -17,7 +17,6 @@ pub(crate) mod moves;
 pub(crate) mod outage;
 mod pool;
 mod preview;
-mod reported;
 mod restored;
 pub(crate) mod rollouts;
 mod running;
@@ -36,7 +35,6 @@ pub use self::{
 };
 pub(crate) use self::{
     decide::{due_moves, live_services, place},
-    reported::Reported,
     restored::{after_undeploy, homes, is_data_kept},
     running::running,
 };

@@ -17,7 +17,8 @@ use swell_records::{
 };
 use swell_values::{ids::ServiceName, subject::Subject, units::Timestamp};
 
-use super::{Reported, live_services, pool::Pool, restored::data_holders, update};
+use super::{live_services, pool::Pool, restored::data_holders, update};
+use crate::workload::reported::Reported;
 use crate::{context::Context, workload::fence};
 
 pub(super) fn apply<T: Tables>(

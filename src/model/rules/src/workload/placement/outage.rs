@@ -17,8 +17,9 @@ use swell_records::{
 };
 use swell_values::ids::ServiceName;
 
-use super::{Reported, pool};
+use super::pool;
 use crate::workload::availability;
+use crate::workload::reported::Reported;
 
 /// The deployments of a target before a change.
 pub(crate) struct OutageCheck {

@@ -10,7 +10,8 @@ use swell_records::{
 };
 use swell_values::ids::{DeploymentId, EnvironmentName, ServiceName};
 
-use super::{Reported, place};
+use super::place;
+use crate::workload::reported::Reported;
 
 /// A change that a release makes to a running deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]

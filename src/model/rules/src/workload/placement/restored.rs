@@ -11,7 +11,8 @@ use swell_records::{
 };
 use swell_values::ids::ServiceName;
 
-use super::{AssignedInstances, Reported};
+use super::AssignedInstances;
+use crate::workload::reported::Reported;
 
 /// A service whose data is reported in another place than the state says.
 #[derive(Debug, Clone, PartialEq)]

@@ -76,7 +76,7 @@ pub fn has_steps(deployment: &Deployment) -> bool {
         || deployment.transfer.is_some()
         || !deployment.placement.data.is_empty()
         || deployment.open_restart().is_some()
-        || !deployment.old_password.is_empty()
+        || !deployment.outdated.is_empty()
         || deployment.is_catching_up()
         || deployment.warm_until().is_some()
 }

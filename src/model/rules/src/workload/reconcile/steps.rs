@@ -11,7 +11,7 @@ use swell_values::units::{Millis, Timestamp};
 use crate::{
     rollout::{
         budget::{Budget, next_deploy},
-        restart_steps::{due_for_password, due_step},
+        restart_steps::{due_for_setting, due_step},
     },
     workload::precedence::{self, Activity},
 };
@@ -26,7 +26,7 @@ pub(super) fn rotation(deployment: &Deployment) -> Option<EnvironmentAction> {
 }
 
 /// Advances the restart, if a step is due. Its current batch began `waited` ago. Without a
-/// restart, begins the one that a new password needs.
+/// restart, begins the one that a changed password or address needs.
 pub(crate) fn restart<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
@@ -37,7 +37,7 @@ pub(crate) fn restart<T: ReadTables>(
         EnvironmentAction::AdvanceRestart { name, pipeline: deployment.pipeline.clone(), overdue }
     };
     let Some(restart) = deployment.open_restart() else {
-        let is_due = !due_for_password(tables, deployment)?.is_empty();
+        let is_due = !due_for_setting(tables, deployment)?.is_empty();
         return Ok(is_due.then(|| advance(RoaringBitmap::new())));
     };
     let is_late = Budget::of(tables, deployment)?.is_some_and(|budget| waited > budget.deadline);

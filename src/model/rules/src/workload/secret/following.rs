@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use swell_records::{
     fleet::members,
     rejection::RuleError,
-    rollout::{Deployment, OldPassword},
+    rollout::{Deployment, OutdatedSetting, Setting},
     tables::{ReadTables, Tables, TablesError},
 };
 use swell_values::ids::{DeploymentId, ReleaseId};
@@ -48,7 +48,8 @@ impl Follower {
         }
         let mut deployment = Deployment::load(context.tables, &self.application)?;
         let targets = members(context.tables, &deployment.environment)?;
-        deployment.old_password = OldPassword { targets, since: context.at };
+        deployment.outdated =
+            OutdatedSetting { targets, since: context.at, setting: Setting::Password };
         context.put_deployment(&mut deployment)
     }
 }

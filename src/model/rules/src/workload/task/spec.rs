@@ -1,7 +1,5 @@
 //! Reads what an agent needs to run an attempt of a task.
 
-use std::collections::BTreeMap;
-
 use swell_pipeline_file::Service;
 use swell_records::{
     rejection::{Rejection, RuleError},
@@ -16,7 +14,7 @@ use swell_values::{
 };
 use swell_wire::{
     desired::{DesiredData, DesiredRelease, DesiredService},
-    task::messages::TaskSpec,
+    task::messages::{TaskSpec, URL_VARIABLE},
 };
 
 use crate::{authorization::ownership::team_of_release, network::instance_addresses};
@@ -35,17 +33,21 @@ pub fn task_spec<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<TaskSpec, R
     settings.env.insert("SWELL_TASK".to_owned(), run.id.to_string());
 
     let rollout = run.rollout().map(|id| Rollout::load(tables, id)).transpose()?.flatten();
+    let mut checked = None;
     if let Some((rollout, service)) = rollout.zip(release.file.service_of_task(&run.settings)) {
         let addresses =
             instance_addresses::addresses_to_check(tables, &rollout, &release, service)?;
-        settings.env.extend(
-            addresses.first().map(|address| ("SWELL_URL".to_owned(), format!("http://{address}"))),
-        );
+        checked = addresses.first().copied();
     }
+    settings.env.extend(checked.map(|it| (URL_VARIABLE.to_owned(), format!("http://{it}"))));
 
     let name: ServiceName = run.name.parse().map_err(|_| missing())?;
     let data = data_of(tables, run, &release, &settings)?;
-    let service = DesiredService { data, ..DesiredService::new(settings, BTreeMap::new()) };
+    let id = DeploymentId::new(&release.id.pipeline, &run.environment);
+    let deployment = Deployment::load(tables, &id)?;
+    let inherited = release.file.service_of_task(&run.settings).unwrap_or(&name);
+    let service =
+        DesiredService { data, ..DesiredService::of(&deployment, &release, inherited, settings) };
     let services = [(name, service)].into();
     Ok(TaskSpec {
         release: DesiredRelease {
@@ -57,6 +59,7 @@ pub fn task_spec<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<TaskSpec, R
         is_manual: matches!(run.trigger, Trigger::Manual { .. }),
         is_started: run.state != TaskState::Queued,
         is_stopping: run.is_stopping,
+        checked,
     })
 }
 

@@ -30,7 +30,12 @@ fn succeed_with(world: &mut World, build: BuildId, built: Option<BuiltImage>) ->
         world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
     }
     if let Some(built) = built {
-        world.ok(BuildAction::RecordImage { build, attempt: 1, built: Box::new(built) });
+        world.ok(BuildAction::RecordImage {
+            build,
+            attempt: 1,
+            built: Box::new(built),
+            name: String::new(),
+        });
     }
     let file = Box::new(PipelineFile::parse(DOCKERFILE).unwrap());
     BuildAction::Succeed { build, attempt: 1, artifact: artifact(1), file, log: None }

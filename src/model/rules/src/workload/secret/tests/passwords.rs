@@ -173,7 +173,7 @@ fn new_password_reaches_the_application_only_with_its_accessory() {
     assert_eq!(given(&world), [1, 2, 2]);
     settle(&mut world);
     assert_eq!(restarted(&world), Some(2));
-    assert!(world.deployment().old_password.is_empty());
+    assert!(world.deployment().outdated.is_empty());
 }
 
 #[test]

@@ -1,11 +1,13 @@
-//! Formats progress for output that is not a terminal: one line for each change since the last
-//! poll. Does no I/O.
+//! Formats progress as one line for each change since the last poll.
 
 use std::fmt::Display;
 
-use super::resource::{FollowedResource, short_ref};
-use crate::{human, once::Once, traffic};
-use swell_api::{
+use super::{
+    once::Once,
+    resource::{FollowedResource, short_ref},
+    traffic, words,
+};
+use crate::{
     build::{AttemptView, BuildView},
     open::Open,
     reason::NEXT_STEP,
@@ -14,7 +16,7 @@ use swell_api::{
 use swell_records::rollout::{RolloutState, Verdict};
 
 /// One line for each change from `old` to `new`. `old` is `None` on the first call.
-pub fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<String> {
+pub(super) fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<String> {
     match (old, new) {
         (Some(FollowedResource::Build(old)), FollowedResource::Build(new)) => build(Some(old), new),
         (Some(FollowedResource::Rollout(old)), FollowedResource::Rollout(new)) => {
@@ -22,16 +24,6 @@ pub fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<St
         }
         (_, FollowedResource::Build(new)) => build(None, new),
         (_, FollowedResource::Rollout(new)) => rollout(None, new),
-    }
-}
-
-/// A line that says what the resource waits for. It is repeated while nothing changes, so that the
-/// command does not appear to hang.
-pub fn heartbeat(resource: &FollowedResource, now_ms: u64) -> String {
-    let passed = human::duration(now_ms.saturating_sub(resource.created_at()));
-    match resource.waiting() {
-        Some(waiting) => format!("{} {} for {passed}; {waiting}", resource.id(), resource.state()),
-        None => format!("{} {} for {passed}", resource.id(), resource.state()),
     }
 }
 
@@ -50,7 +42,7 @@ fn build(old: Option<&BuildView>, new: &BuildView) -> Vec<String> {
             "{}: building {} {} ({})",
             new.id,
             new.pipeline,
-            human::commit(human::short(&new.commit), new.is_upload()),
+            words::commit(words::short(&new.commit), new.is_upload()),
             short_ref(&new.git_ref)
         ));
     }
@@ -92,7 +84,7 @@ fn attempt_changes(id: &str, old: Option<&AttemptView>, new: &AttemptView) -> Ve
             Some(_) if ended_before => {}
             Some(_) if phase.skipped => lines.push(format!("{id} {}: skipped", phase.phase)),
             Some(ended_at) => {
-                let took = human::duration(ended_at.saturating_sub(phase.started_at));
+                let took = words::duration(ended_at.saturating_sub(phase.started_at));
                 let exit = phase
                     .exit_code
                     .filter(|code| *code != 0)
@@ -139,7 +131,7 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
         match &new.paused {
             Some(pause) => lines.push(format!(
                 "{id} paused {}",
-                human::attribution(&pause.by, pause.why.as_deref())
+                words::attribution(&pause.by, pause.why.as_deref())
             )),
             None if old.is_some() => lines.push(format!("{id} resumed")),
             None => {}
@@ -185,11 +177,11 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
 /// The line that announces what a rollout will do.
 fn headline(new: &RolloutView) -> String {
     let id = &new.id;
-    let waves = human::count(new.waves.len() as u64, "wave");
+    let waves = words::count(new.waves.len() as u64, "wave");
     let least = new
         .timing
         .as_ref()
-        .map(|timing| format!(", at least {}", human::duration(timing.min_duration_ms)))
+        .map(|timing| format!(", at least {}", words::duration(timing.min_duration_ms)))
         .unwrap_or_default();
     let from = new
         .stable
@@ -197,7 +189,7 @@ fn headline(new: &RolloutView) -> String {
         .filter(|stable| **stable != new.release)
         .map(|stable| format!(" from {stable}"))
         .unwrap_or_default();
-    let targets = human::count(new.total.into(), "target");
+    let targets = words::count(new.total.into(), "target");
     format!("{id}: {} to {}{from}, {targets} in {waves}{least}", new.release, new.environment)
 }
 

@@ -1,80 +1,28 @@
-//! The resources that can be followed, builds and rollouts, with their states and the exit codes
-//! for their outcomes.
+//! The resources that can be followed, builds and rollouts, with their states and outcomes.
 
+use super::{traffic, words};
 use crate::{
-    failure::{Exit, Failure, Result},
-    human, traffic,
-};
-use swell_api::{
     build::BuildView,
     open::Open,
+    reason::NEXT_STEP,
     rollout::RolloutView,
     traffic::domain::{AddressesView, ServiceAddresses},
 };
-use swell_client::{Answer, Client, api};
 use swell_records::{
     build::BuildState,
     rollout::{Purpose, RolloutState, Verdict},
 };
-use swell_values::ids::{BuildId, RolloutId};
 
-/// The kind of resource that an id names.
+/// The waits before a rollout's start that are part of a normal deploy, and end by themselves.
+const USUAL_WAITS: [&str; 4] = ["planning", "next-step", "accessory", "snapshot"];
+
+/// How a build or a rollout has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ResourceKind {
-    /// Named by an id such as `b42`.
-    Build,
-    /// Named by an id such as `r7`.
-    Rollout,
-}
-
-impl ResourceKind {
-    /// The kind that `id` names, if it is an id at all.
-    pub fn of(id: &str) -> Option<Self> {
-        if id.parse::<BuildId>().is_ok() {
-            Some(Self::Build)
-        } else if id.parse::<RolloutId>().is_ok() {
-            Some(Self::Rollout)
-        } else {
-            None
-        }
-    }
-
-    /// Like [`ResourceKind::of`], but fails with a message that shows the form of ids.
-    pub fn named(id: &str) -> Result<Self> {
-        Self::of(id).ok_or_else(|| {
-            Failure::usage(format!("`{id}` is not the id of a build or rollout"))
-                .hint("write an id such as b42 or r7; `swell status` shows those in progress, `swell history` all")
-        })
-    }
-
-    /// Reads the resource `id`, with retries.
-    pub async fn fetch(self, client: &Client, id: &str) -> Result<Answer<FollowedResource>> {
-        Ok(match self {
-            Self::Build => client.send(api::get_build(id)).await?.convert(),
-            Self::Rollout => client.send(api::get_rollout(id)).await?.convert(),
-        })
-    }
-
-    /// Reads the resource `id`, and asks each server at most once.
-    pub async fn poll(self, client: &Client, id: &str) -> Result<Answer<FollowedResource>> {
-        Ok(match self {
-            Self::Build => client.send_once(api::get_build(id)).await?.convert(),
-            Self::Rollout => client.send_once(api::get_rollout(id)).await?.convert(),
-        })
-    }
-
-    /// The singular name, which is also the key in `--json` output.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Build => "build",
-            Self::Rollout => "rollout",
-        }
-    }
-
-    /// The event subject of the resource `id`.
-    pub fn subject(self, id: &str) -> String {
-        format!("{}/{id}", self.name())
-    }
+pub enum Ending {
+    Succeeded,
+    Failed,
+    RolledBack,
+    RollbackFailed,
 }
 
 /// A build or a rollout as the server described it last.
@@ -97,14 +45,6 @@ impl From<RolloutView> for FollowedResource {
 }
 
 impl FollowedResource {
-    /// Build or rollout.
-    pub fn kind(&self) -> ResourceKind {
-        match self {
-            Self::Build(_) => ResourceKind::Build,
-            Self::Rollout(_) => ResourceKind::Rollout,
-        }
-    }
-
     /// Its id, such as `b42` or `r7`.
     pub fn id(&self) -> &str {
         match self {
@@ -118,6 +58,36 @@ impl FollowedResource {
         match self {
             Self::Build(build) => build.state.to_string(),
             Self::Rollout(rollout) => rollout.state.to_string(),
+        }
+    }
+
+    /// What the resource is doing. That is its state, except that a rollout which waits for a usual
+    /// step, such as the first start of its database, is not called blocked.
+    pub fn stage(&self) -> String {
+        if self.is_preparing() { "preparing".to_owned() } else { self.state() }
+    }
+
+    /// The server gives a hint only if the wait needs more than time.
+    fn is_preparing(&self) -> bool {
+        let Self::Rollout(rollout) = self else { return false };
+        rollout.state == RolloutState::Blocked
+            && rollout.hint.is_none()
+            && rollout.wait_code.as_deref().is_some_and(|code| USUAL_WAITS.contains(&code))
+    }
+
+    /// When the resource entered its state, if the server has recorded that.
+    pub(super) fn state_began_at(&self) -> Option<u64> {
+        match self {
+            Self::Build(build) => match build.state.known()? {
+                BuildState::Queued => Some(build.queued_at),
+                BuildState::Building => Some(build.attempts.last()?.assigned_at),
+                _ => Some(build.attempts.last()?.phases.last()?.started_at),
+            },
+            Self::Rollout(rollout) => match rollout.state.known()? {
+                RolloutState::Blocked => Some(rollout.created_at),
+                RolloutState::Deploying => rollout.started_at,
+                _ => None,
+            },
         }
     }
 
@@ -138,14 +108,17 @@ impl FollowedResource {
     }
 
     /// What the resource waits for, as a clause. For a blocked rollout, the clause says what blocks
-    /// it and how to cancel it.
+    /// it, and how to cancel it unless the wait is a usual one.
     pub fn waiting(&self) -> Option<String> {
         let reason = self.waits_for()?;
         Some(match self {
             Self::Rollout(rollout) if self.awaits_approval() => {
                 format!("{reason}; approve with `swell approve {}`", rollout.id)
             }
-            Self::Rollout(rollout) if rollout.state == RolloutState::Blocked => {
+            Self::Rollout(_) if self.is_preparing() && reason != NEXT_STEP => reason.to_owned(),
+            Self::Rollout(rollout)
+                if rollout.state == RolloutState::Blocked && !self.is_preparing() =>
+            {
                 let hint = rollout.hint.as_ref().map(|hint| format!("{hint}; or "));
                 let hint = hint.unwrap_or_default();
                 format!("{reason}; {hint}cancel with `swell abort {}`", rollout.id)
@@ -173,25 +146,25 @@ impl FollowedResource {
         }
     }
 
-    /// The exit code for the resource's outcome. `None` while it is still running. An outcome that
+    /// The resource's outcome. `None` while it is still running. An outcome that
     /// only a newer server knows counts as a failure.
-    pub fn exit(&self) -> Option<Exit> {
+    pub fn ending(&self) -> Option<Ending> {
         if !self.ended() {
             return None;
         }
         Some(match self {
             Self::Build(build) => match build.state {
-                Open::Known(BuildState::ReadyToDeploy | BuildState::Passed) => Exit::Done,
-                _ => Exit::Failed,
+                Open::Known(BuildState::ReadyToDeploy | BuildState::Passed) => Ending::Succeeded,
+                _ => Ending::Failed,
             },
             Self::Rollout(rollout) => match rollout.state {
                 Open::Known(RolloutState::Deployed) if is_forced_and_unhealthy(rollout) => {
-                    Exit::Failed
+                    Ending::Failed
                 }
-                Open::Known(RolloutState::Deployed) => Exit::Done,
-                Open::Known(RolloutState::RolledBack) => Exit::RolledBack,
-                Open::Known(RolloutState::Failed) => Exit::RollbackFailed,
-                _ => Exit::Failed,
+                Open::Known(RolloutState::Deployed) => Ending::Succeeded,
+                Open::Known(RolloutState::RolledBack) => Ending::RolledBack,
+                Open::Known(RolloutState::Failed) => Ending::RollbackFailed,
+                _ => Ending::Failed,
             },
         })
     }
@@ -261,6 +234,18 @@ impl FollowedResource {
     }
 }
 
+/// Says why the automatic deploy of `release` was refused. An empty `environment` stands for all.
+pub fn refusal_line(release: &str, environment: &str, why: &str) -> String {
+    let place = if environment.is_empty() { String::new() } else { format!(" to {environment}") };
+    format!("{release} was not deployed{place}: {why}\n")
+}
+
+/// Says how to deploy a release that no environment takes by itself.
+pub fn undeployed_line(pipeline: &str, release: &str) -> String {
+    let command = format!("swell deploy {pipeline} --release {release}");
+    format!("no environment deploys {release} automatically; deploy it with `{command}`")
+}
+
 /// Says where a service is called, if its pipeline file asks for calls.
 pub fn call_lines(addresses: &ServiceAddresses) -> Vec<String> {
     let ServiceAddresses { service, calls: Some(calls), .. } = addresses else { return Vec::new() };
@@ -302,7 +287,7 @@ fn build_sentence(build: &BuildView) -> String {
         "{}: {} {} ({})",
         build.id,
         build.pipeline,
-        human::commit(human::short(&build.commit), build.is_upload()),
+        words::commit(words::short(&build.commit), build.is_upload()),
         short_ref(&build.git_ref)
     );
     if build.cancel_requested && !build.ended {
@@ -320,7 +305,7 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
     let id = &rollout.id;
     let release = &rollout.release;
     let environment = &rollout.environment;
-    let targets = human::count(rollout.total.into(), "target");
+    let targets = words::count(rollout.total.into(), "target");
     let end = match rollout.state {
         Open::Known(RolloutState::Deployed) => deployed_sentence(rollout),
         Open::Known(RolloutState::RolledBack) => rolled_back_sentence(rollout),
@@ -412,7 +397,7 @@ fn is_forced_and_unhealthy(rollout: &RolloutView) -> bool {
 fn deployed_sentence(rollout: &RolloutView) -> String {
     let RolloutView { release, environment, .. } = rollout;
     let (total, reached, healthy) = coverage(rollout);
-    let targets = human::count(reached, "target");
+    let targets = words::count(reached, "target");
     let missed =
         if reached < total { format!("; {} not reached", total - reached) } else { String::new() };
     if healthy < total {
@@ -430,7 +415,7 @@ fn deployed_sentence(rollout: &RolloutView) -> String {
 
 fn took(from_ms: u64, to_ms: Option<u64>) -> String {
     to_ms
-        .map(|to_ms| format!(" (after {})", human::duration(to_ms.saturating_sub(from_ms))))
+        .map(|to_ms| format!(" (after {})", words::duration(to_ms.saturating_sub(from_ms))))
         .unwrap_or_default()
 }
 

@@ -1,5 +1,7 @@
 //! Finds the gateways that serve a domain, and the addresses at which users reach a deployment.
 
+pub(crate) mod public;
+
 use std::{collections::BTreeSet, net::SocketAddr};
 
 use swell_records::{
@@ -21,9 +23,9 @@ const ADDRESSES_MAX: usize = 5;
 /// What all gateways are set to serve.
 #[derive(Debug)]
 pub struct Frontends {
-    pub(super) all: Vec<GatewayFrontend>,
+    pub(crate) all: Vec<GatewayFrontend>,
     /// The names of all environments.
-    pub(super) environments: BTreeSet<String>,
+    pub(crate) environments: BTreeSet<String>,
 }
 
 impl Frontends {
@@ -42,7 +44,7 @@ impl Frontends {
     }
 
     /// Whether a gateway's own entry covers a host of `name`.
-    pub(super) fn has_entry_for(&self, name: &DomainName) -> bool {
+    pub(crate) fn has_entry_for(&self, name: &DomainName) -> bool {
         let mut entries = self.all.iter().flat_map(|gateway| gateway.frontend.hosts.named.keys());
         entries.any(|entry| entry.shares_hosts_with(name))
     }
@@ -76,7 +78,7 @@ impl Frontends {
     }
 
     /// The service's default name under `localhost`, if a gateway serves that on loopback.
-    fn local_name(&self, service: &ServiceKey) -> Option<(DomainName, &Frontend)> {
+    pub(crate) fn local_name(&self, service: &ServiceKey) -> Option<(DomainName, &Frontend)> {
         let host = format!("{}.localhost", service.host_prefix());
         if ServiceKey::of_host(&host, &self.environments).as_ref() != Some(service) {
             return None;

@@ -1,12 +1,13 @@
 //! Formats the details of a failure: its reason, the last output and a hint. Does no I/O.
 
-use super::resource::FollowedResource;
-use crate::{
-    human,
+use super::{
     once::{Once, folded},
+    resource::FollowedResource,
+    words,
 };
-use swell_api::{
-    build::BuildView, fleet::failure::FailedTargetView, open::Open, rollout::RolloutView,
+use crate::{
+    build::BuildView, fleet::failure::FailedTargetView, open::Open, processes::NewErrorView,
+    rollout::RolloutView,
 };
 use swell_records::{
     rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict},
@@ -103,12 +104,12 @@ pub fn other_failed_targets(failures: &[FailedTargetView], once: &mut Once) -> S
         let when = if *reverting { " while being reverted" } else { "" };
         text += &format!(
             "{target}{service} failed{when}{}\n",
-            human::printable(&once.cause(&failure.reason))
+            words::printable(&once.cause(&failure.reason))
         );
         text += &failure.exit.as_ref().map(|exit| format!("  ended: {exit}\n")).unwrap_or_default();
         let probe = failure.probe.as_ref().and_then(|probe| once.say(probe));
         text += &probe
-            .map(|probe| format!("  last probe: {}\n", human::one_line(probe, 200)))
+            .map(|probe| format!("  last probe: {}\n", words::one_line(probe, 200)))
             .unwrap_or_default();
         text += &match failures[..place]
             .iter()
@@ -122,7 +123,7 @@ pub fn other_failed_targets(failures: &[FailedTargetView], once: &mut Once) -> S
 
     if let more @ 1.. = failures.len().saturating_sub(TARGETS_SHOWN_MAX) {
         let bound = if failures.len() >= FAILURES_KEPT_MAX { "at least " } else { "" };
-        text += &format!("and {bound}{} more\n", human::count(more as u64, "target"));
+        text += &format!("and {bound}{} more\n", words::count(more as u64, "target"));
     }
     text
 }
@@ -133,12 +134,12 @@ fn hint(hint: &str, once: &mut Once) -> String {
 
 /// The last lines of a program's output and the errors before them, each after a vertical bar.
 fn output(text: &str) -> String {
-    let text = human::printable(text);
+    let text = words::printable(text);
     let lines = folded(&text.trim_end().lines().collect::<Vec<_>>());
     let kept = end_with_causes(&lines.join("\n"), LINES_SHOWN_MAX, usize::MAX);
     let skipped = lines.len().saturating_sub(LINES_SHOWN_MAX);
     let mut shown = if skipped > 0 {
-        format!("  | ({} omitted)\n", human::count(skipped as u64, "line"))
+        format!("  | ({} omitted)\n", words::count(skipped as u64, "line"))
     } else {
         String::new()
     };
@@ -146,4 +147,27 @@ fn output(text: &str) -> String {
         shown += &format!("  | {line}\n");
     }
     shown
+}
+
+/// Formats an error that began with `rollout`.
+pub fn new_error(rollout: &RolloutView, error: &NewErrorView) -> String {
+    let location = error.location.as_ref().map(|place| format!("   ({place})")).unwrap_or_default();
+    let id = &rollout.id;
+    let new = &rollout.release;
+    let old = rollout.stable.as_deref().unwrap_or("the old release");
+    let times = |count| words::count(count, "time");
+    let who = match (error.count, error.old_count) {
+        (count, 0) => format!("Only {new} printed this, {}", times(count)),
+        (0, count) => format!("Since {id} began, {old} printed this {}", times(count)),
+        (count, old_count) => format!(
+            "Since {id} began, {old} printed this {} and {new} {}",
+            times(old_count),
+            times(count)
+        ),
+    };
+    format!(
+        "{who} in service {}:\n  {}\n",
+        error.service,
+        words::printable(&format!("{}{location}", error.message)).replace('\n', " ")
+    )
 }
