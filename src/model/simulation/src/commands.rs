@@ -58,8 +58,8 @@ const NOT_SIMULATED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "they follow from the rate of users' requests, which is not simulated",
-        &["Rollout.PassFix", "Rollout.ShortenBake"],
+        "it follows from the rate of users' requests, which is not simulated",
+        &["Rollout.ShortenBake"],
     ),
 ];
 
