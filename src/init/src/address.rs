@@ -8,7 +8,7 @@ use crate::{
     text::{matches, regex},
 };
 
-/// Stands for the site's domain while a project's own variables are expanded.
+/// Replaces the site's domain while a project's own variables are expanded.
 const STAND_IN: &str = "own-domain.invalid";
 /// The site's domain, and the hosts at which gateways and `swell dev` reach a service without one.
 pub const OWN_HOSTS: [&str; 3] =
@@ -35,7 +35,7 @@ const HOST_LIST: &str = r"(ALLOWED_HOSTS|TRUSTED_(HOSTS|DOMAINS))\z";
 const INTERNAL: &str = "(?i)INTERNAL|HEALTH|BIND|LISTEN|PROXY|UPSTREAM";
 /// The developer's machine.
 const LOCAL: &str = r"localhost|127\.0\.0\.1";
-/// Hosts that stand for the reader's own, or that another platform gave the site.
+/// Placeholders for the reader's own host, and hosts that another platform gave the site.
 const EXAMPLE: &str = concat!(
     r"(?:[\w-]+\.)*(?:example\.(?:com|org|net)|(?:your|my)[\w-]*(?:domain|site|host|app)[\w.-]*|",
     r"domain\.(?:com|tld)|fly\.dev|herokuapp\.com|onrender\.com)",

@@ -108,7 +108,7 @@ impl<'v> ServerFiles<'v> {
             return self.files.push(file(path, format!("{target}{name}"), true));
         }
         for inner in Project::new(project.view, &path).files() {
-            // Apache obeys such a file wherever it is.
+            // Apache applies such a file wherever it is.
             let is_own = inner.ends_with(".htaccess") || !matches(OF_OTHERS, inner);
             let target = join(target.trim_end_matches('/'), inner);
             self.files.push(file(join(&path, inner), target, is_own));

@@ -108,7 +108,7 @@ pub fn hazards(text: &str, environment: &str) -> Vec<Hazard> {
     found
 }
 
-/// The debug modes that the project's code turns on. The project is read anew, so a mode no longer
+/// The debug modes that the project's code turns on. The project is reread, so a mode no longer
 /// counts once the code is mended.
 pub fn hazards_in_code(view: &dyn View, request: &Request, file: &PipelineFile) -> Vec<Hazard> {
     let project = Project::new(view, &request.folder);

@@ -234,7 +234,7 @@ impl FollowedResource {
     }
 }
 
-/// Says why the automatic deploy of `release` was refused. An empty `environment` stands for all.
+/// Says why the automatic deploy of `release` was refused. An empty `environment` means all.
 pub fn refusal_line(release: &str, environment: &str, why: &str) -> String {
     let place = if environment.is_empty() { String::new() } else { format!(" to {environment}") };
     format!("{release} was not deployed{place}: {why}\n")

@@ -1,4 +1,4 @@
-//! Reads what became of a push, as far as its pusher may know. The rights are loaded anew for each
+//! Reads what became of a push, as far as its pusher may know. The rights are loaded again for each
 //! read, because they can change while a push is followed.
 
 use std::sync::Arc;
