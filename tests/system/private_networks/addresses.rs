@@ -125,3 +125,32 @@ fn service_is_reached_by_name_on_any_port_and_by_strangers_only_where_it_may_pub
     assert!(!connects(&stranger, admin));
     assert_eq!(page(&site, "shop", "api").unwrap(), "https", "its own proxy names the scheme");
 }
+
+#[test]
+fn internal_service_is_public_once_its_deploy_has_ended_and_strangers_never_reach_the_warm_release()
+{
+    let site = Site::start(1);
+    let deploy = |number: usize, keys: &str| {
+        let file =
+            site_section("web", keys) + &DEPLOY.replace("keep_warm = '0s'", "keep_warm = '1h'");
+        start_deploy(&site, "shop", number, &file);
+        let rollout = site.ended_rollout("shop", number - 1);
+        assert_eq!(rollout["state"], "deployed", "{}", why(&site, &rollout));
+    };
+    let status = || ask(site.gateway, "web.shop.production", "/link").unwrap().0;
+    deploy(1, "proxy.internal = true\nenv.URL = 'hidden'");
+    assert_eq!(status(), 404);
+
+    deploy(2, "env.URL = 'public'");
+    site.wait_until("strangers are served", |_| status() == 200);
+    let target = site.get("/v1/targets/web-1");
+    let instances = target["observations"][0]["instances"].as_array().unwrap();
+    assert_eq!(instances.len(), 2, "the old release still runs: {target:#}");
+
+    site.ok(&["rollback", "shop", "--why", "a test", "--detach"]);
+    site.wait_until("it is hidden again", |_| {
+        let page = page_at(&site, "web.shop.production", "/link");
+        assert!(page.is_none_or(|page| page == "public/about"));
+        status() == 404
+    });
+}

@@ -226,6 +226,11 @@ impl Routes {
         let serving = list.iter().filter(|candidate| candidate.state == InstanceState::Serving);
         let routed = RoutedStandings::of(serving.map(|candidate| candidate.standing));
         list.retain(|candidate| routed.contains(candidate.standing));
+        // A warm or draining release must not keep the service hidden. But gateways fall back to
+        // such a release, and strangers must not reach one that was written for callers only.
+        if self.is_published(service, &list, split.as_deref()) {
+            list.retain(|candidate| !self.is_internal(candidate.release, service));
+        }
         for on_target in
             list.chunk_by_mut(|one, next| one.target == next.target && one.release == next.release)
         {
@@ -256,18 +261,24 @@ impl Routes {
         instances: &[Candidate<'_>],
         split: Option<&Split>,
     ) -> ProxySettings {
-        let idle = split.and_then(Split::idle_release);
-        let mut settings = Vec::new();
-        let mut internal = false;
-        for of_release in instances.chunk_by(|one, next| one.release == next.release) {
-            let release = of_release[0].release;
-            internal |= self.is_internal(release, service);
-            let is_serving = of_release.iter().any(|one| one.state == InstanceState::Serving);
-            if is_serving && Some(release) != idle {
-                settings.extend(self.known(release, service).map(|known| &known.proxy));
-            }
-        }
-        ProxySettings { internal, ..ProxySettings::shared_by(settings) }
+        let known = with_users(instances, split).into_iter().map(|id| self.known(id, service));
+        let settings = ProxySettings::shared_by(known.flatten().map(|known| &known.proxy));
+        let mut by_release = instances.chunk_by(|one, next| one.release == next.release);
+        let internal =
+            by_release.any(|of_release| self.is_internal(of_release[0].release, service));
+        ProxySettings { internal, ..settings }
+    }
+
+    /// Whether some releases serve users, and all of those are known to be public.
+    fn is_published(
+        &self,
+        service: &ServiceKey,
+        instances: &[Candidate<'_>],
+        split: Option<&Split>,
+    ) -> bool {
+        let releases = with_users(instances, split);
+        let is_public = |id| self.known(id, service).is_some_and(|known| !known.proxy.internal);
+        !releases.is_empty() && releases.into_iter().all(is_public)
     }
 
     /// Whether `release` hides the service. Agents know that of a release which a restore has lost.
@@ -342,4 +353,18 @@ impl Routes {
     ) -> Option<&DeploymentInstances> {
         self.instances.get(pipeline)?.get(environment)
     }
+}
+
+/// The releases that serve users. `instances` are sorted by release.
+fn with_users<'r>(instances: &[Candidate<'r>], split: Option<&Split>) -> Vec<&'r ReleaseId> {
+    let idle = split.and_then(Split::idle_release);
+    let mut releases = Vec::new();
+    for of_release in instances.chunk_by(|one, next| one.release == next.release) {
+        let release = of_release[0].release;
+        let is_serving = of_release.iter().any(|one| one.state == InstanceState::Serving);
+        if is_serving && Some(release) != idle {
+            releases.push(release);
+        }
+    }
+    releases
 }

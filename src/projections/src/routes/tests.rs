@@ -57,7 +57,7 @@ fn file(variant: u8) -> PipelineFile {
         1 => FILE.replace("[service.web]", "[service.api]"),
         2 => FILE.replace(
             "http = \"auto\" }",
-            "http = \"auto\", admin = \"auto\" }\nproxy.affinity = true",
+            "http = \"auto\", admin = \"auto\" }\nproxy = { affinity = true, internal = true }",
         ),
         _ => FILE.replace(
             "ports = { http = \"auto\" }\nhealth = { port = \"http\", http = \"/healthz\" }",

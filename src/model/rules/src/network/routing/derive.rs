@@ -199,7 +199,7 @@ fn service_route(
     known: &Releases,
     applied: u64,
 ) -> (ServiceKey, Arc<ServiceRoute>) {
-    let releases = reachable(by_release);
+    let mut releases = reachable(by_release);
     let key = ServiceKey {
         pipeline: deployment.pipeline.clone(),
         environment: deployment.environment.clone(),
@@ -212,8 +212,11 @@ fn service_route(
     let with_users = releases.iter().filter(|(release, instances)| {
         Some(*release) != idle && instances.iter().any(|one| one.state == Routed::Serving)
     });
-    let settings = with_users.filter_map(|(release, _)| known.proxy_settings(release, service));
-    let mut proxy = ProxySettings::shared_by(settings);
+    let settings = Vec::from_iter(with_users.map(|(id, _)| known.proxy_settings(id, service)));
+    if !settings.is_empty() && settings.iter().all(|one| one.is_some_and(|one| !one.internal)) {
+        releases.retain(|id, _| known.proxy_settings(id, service).is_none_or(|one| !one.internal));
+    }
+    let mut proxy = ProxySettings::shared_by(settings.into_iter().flatten());
     let mut listed = releases.keys().filter_map(|release| known.proxy_settings(release, service));
     proxy.internal = listed.any(|settings| settings.internal);
     (key, Arc::new(ServiceRoute { version: applied, releases, split, proxy }))
