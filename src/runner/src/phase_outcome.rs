@@ -34,6 +34,13 @@ const NO_NETWORK: [&str; 6] = [
     "EAI_AGAIN",
 ];
 
+/// What GNU tar prints when it fails to restore an owner.
+const TAR_OWNER: &str = "Cannot change ownership to uid";
+
+/// The hint for an archive whose owner a container lacks.
+pub(super) const TAR_OWNER_HINT: &str = "a build has users and groups with ids up to 65534, and an \
+    archive has a larger one: unpack it with `tar --no-same-owner`";
+
 /// What pip prints before the output of a program that failed. That output has the cause.
 const PIP_HEADING: &str = "error: subprocess-exited-with-error";
 
@@ -198,6 +205,10 @@ fn hint_of_exit(outcome: &Outcome, phase: Phase, output: &str) -> String {
         }
         (Outcome::Signaled(_), _) => "the phase's last output says more",
         (_, Phase::Test) => "a test failed: the phase's last output says which",
+        _ if has_unknown_id(output, &[TAR_OWNER]) => TAR_OWNER_HINT,
+        _ if has_unknown_id(output, &["chown", "chgrp", "ownership"]) => {
+            "a build has users and groups with ids up to 65534, and a file was given to a larger one: choose a smaller id"
+        }
         // A build without any network is refused by the kernel, which records no host.
         _ if NO_NETWORK.iter().any(|words| output.contains(words)) => {
             "it tried to use the network: a build reaches only the hosts that [build].network lists"
@@ -211,6 +222,12 @@ fn hint_of_exit(outcome: &Outcome, phase: Phase, output: &str) -> String {
         },
     };
     general.to_owned()
+}
+
+/// Whether a line with one of `words` has the kernel's answer to an id that the container lacks.
+fn has_unknown_id(output: &str, words: &[&str]) -> bool {
+    let is_refused = |line: &&str| line.to_ascii_lowercase().contains("invalid argument");
+    output.lines().filter(is_refused).any(|line| words.iter().any(|word| line.contains(word)))
 }
 
 /// The result of an attempt that was lost through a fault of the infrastructure.

@@ -19,15 +19,17 @@ use super::{
 };
 use crate::{
     folder::{make_dir, now, remove_dir},
+    phase_outcome::TAR_OWNER_HINT,
     run::{Run, Stop},
 };
 use swell_artifacts::image::{FileTree, NO_TIME, Node, NodeKind};
-use swell_dockerfile::{Action, Copy as CopyAction, Mount, Source, Step};
+use swell_dockerfile::{Action, Copy as CopyAction, Mount, Run as Command, Source, Step};
+use swell_records::build::{AttemptEnd, Phase};
 use swell_sandbox::layer_root::read_layers;
 use swell_values::{digest::Digest, image::Layer};
 
 /// Part of every key. Change it when the same step begins to give other files.
-const KEY_VERSION: &[u8] = b"2";
+const KEY_VERSION: &[u8] = b"3";
 
 /// Files that a step reads.
 struct Input {
@@ -173,7 +175,13 @@ impl Run {
     ) -> Result<Option<Layer>, Stop> {
         let image = self.open_layers(&build.limits, below).await?;
         let (copy, mut sources) = match &step.action {
-            Action::Run(command) => return self.run_command(build, image, command).await,
+            Action::Run(command) => {
+                let result = Box::pin(self.run_command(build, image, command)).await;
+                if result.as_ref().is_err_and(is_for_owners_in_archive) {
+                    return Box::pin(self.repeat_without_owners(build, below, command)).await;
+                }
+                return result;
+            }
             Action::Workdir(workdir) => {
                 let workdir = workdir.clone();
                 let out = self.layer_writer()?;
@@ -214,6 +222,27 @@ impl Run {
         written.await
     }
 
+    /// Runs `command` again, with a tar that leaves out the owners in its archives.
+    ///
+    /// Published archives often have the large ids of a company's directory, which mean nothing in
+    /// the image. The option cannot be set for every step, because small ids often do.
+    async fn repeat_without_owners(
+        &mut self,
+        build: &Build<'_>,
+        below: &[Layer],
+        command: &Command,
+    ) -> Result<Option<Layer>, Stop> {
+        let line = "warning: an archive has an owner above 65534, so the step runs again, and tar \
+                    gives all that it unpacks to the step's user";
+        self.line(Phase::Build, line)?;
+        let mut command = command.clone();
+        command.env.entry("TAR_OPTIONS".to_owned()).or_default().push_str(" --no-same-owner");
+
+        self.clear_scratch().await?;
+        let image = self.open_layers(&build.limits, below).await?;
+        self.run_command(build, image, &command).await
+    }
+
     /// Gets `layers` to this runner, and opens their files for reading.
     pub(super) async fn open_layers(
         &mut self,
@@ -238,6 +267,10 @@ impl Run {
         });
         Ok(cleared.await??)
     }
+}
+
+fn is_for_owners_in_archive(stop: &Stop) -> bool {
+    matches!(stop, Stop::End(AttemptEnd::Failed(failure)) if failure.hint.ends_with(TAR_OWNER_HINT))
 }
 
 /// The files of unpacked layers, which are listed from the top down.

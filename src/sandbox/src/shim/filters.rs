@@ -1,8 +1,6 @@
 //! The kernel filters that confine an instance or a container: seccomp for system calls, and
 //! Landlock for ports.
 
-use std::mem::offset_of;
-
 use landlock::{AccessNet, NetPort, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError};
 use libseccomp::{
     ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall, error::SeccompError,
@@ -39,16 +37,6 @@ const CALLS_OF_IMAGES: &[&str] = &[
     "remap_file_pages",
 ];
 
-/// The calls that change a file's owner, each with the index of its user. The group follows that.
-const OWNER_CALLS: &[(libc::c_long, u32)] = &[
-    (libc::SYS_fchown, 1),
-    (libc::SYS_fchownat, 2),
-    #[cfg(target_arch = "x86_64")]
-    (libc::SYS_chown, 1),
-    #[cfg(target_arch = "x86_64")]
-    (libc::SYS_lchown, 1),
-];
-
 /// The addresses that a process may bind.
 #[derive(Clone, Copy)]
 pub(super) enum Binding<'a> {
@@ -82,47 +70,7 @@ pub(super) fn calls_of_images() -> impl Iterator<Item = String> {
 
 /// Permanently filters the system calls of a container's first process and its descendants.
 pub(super) fn install_in_container(is_step: bool) -> nix::Result<()> {
-    if !is_step {
-        return load(CONTAINER_FILTER);
-    }
-    load(&skipping_large_owners())?;
-    load(STEP_FILTER)
-}
-
-/// A filter under which a change to an owner that a container lacks succeeds without effect.
-///
-/// As root, tar and its like restore the owners in an archive, which are often those of a company's
-/// directory. The kernel would refuse them, and the step would fail. libseccomp cannot express the
-/// rule, because it compares an argument only once, and the highest id means "unchanged".
-fn skipping_large_owners() -> Vec<u8> {
-    const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
-    const IF_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
-    const IF_ABOVE: u32 = libc::BPF_JMP | libc::BPF_JGT | libc::BPF_K;
-    const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
-    // The last id belongs to the network relay.
-    const ID_MAX: u32 = crate::overlay::ID_COUNT - 2;
-
-    // An instruction has a code, the number of others to skip if its test holds and if it fails,
-    // and a value.
-    let mut filter = Vec::new();
-    let mut add = |code: u32, skipped: [u8; 2], value: u32| {
-        filter.extend((code as u16).to_ne_bytes());
-        filter.extend(skipped);
-        filter.extend(value.to_ne_bytes());
-    };
-    for (call, user) in OWNER_CALLS {
-        add(LOAD, [0, 0], offset_of!(libc::seccomp_data, nr) as u32);
-        add(IF_EQUAL, [0, 8], *call as u32);
-        for argument in [*user, user + 1] {
-            // The id is the lower half of the argument, which comes first on our architectures.
-            add(LOAD, [0, 0], offset_of!(libc::seccomp_data, args) as u32 + 8 * argument);
-            add(IF_EQUAL, [2, 0], u32::MAX);
-            add(IF_ABOVE, [0, 1], ID_MAX);
-            add(RETURN, [0, 0], libc::SECCOMP_RET_ERRNO);
-        }
-    }
-    add(RETURN, [0, 0], libc::SECCOMP_RET_ALLOW);
-    filter
+    load(if is_step { STEP_FILTER } else { CONTAINER_FILTER })
 }
 
 fn load(filter: &[u8]) -> nix::Result<()> {

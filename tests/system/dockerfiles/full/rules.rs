@@ -1,7 +1,7 @@
 //! Rules of Dockerfiles that the comparison with buildah cannot show: those in which BuildKit
 //! differs from it, and those about what a Dockerfile gets from its build.
 
-use std::process::Command;
+use std::{fs, path::Path, process::Command};
 
 use super::super::Project;
 use crate::{
@@ -19,21 +19,15 @@ fn start() -> (Servers, Project) {
 }
 
 #[test]
-fn files_are_copied_as_by_buildkit_and_large_owners_do_not_fail_a_command() {
+fn files_are_copied_as_by_buildkit() {
     let (_servers, shop) = start();
     shop.repo.write("a-plain.jar", "thin").write("a.jar", "whole").write("tree/link/new", "");
     shop.repo.write("logs/old", "").write(".dockerignore", "logs\n!**/keep");
-    let mut tar = Command::new("tar");
-    tar.args(["-cf", "large.tar", "--owner=:114000", "--group=:4294967294", "a.jar"]);
-    assert!(tar.current_dir(&shop.repo.path).status().unwrap().success());
 
     // Each command checks the step before it.
     let dockerfile = "FROM base
         COPY *.jar app.jar
         RUN test $(cat app.jar) = whole
-        COPY large.tar /
-        RUN tar xf large.tar && chown 114000 a.jar && chown :70000 a.jar && chown 7 a.jar
-        RUN test $(stat -c %u:%g a.jar) = 7:0
         RUN --mount=type=cache,target=/c,uid=1 touch /c/first
         RUN --mount=type=cache,target=/c,uid=2 test ! -e /c/first
         RUN --mount=type=cache,target=/c,uid=1 test -e /c/first
@@ -42,6 +36,45 @@ fn files_are_copied_as_by_buildkit_and_large_owners_do_not_fail_a_command() {
     shop.steps(&shop.push("Dockerfile", dockerfile));
     shop.assert_fails("FROM base\nCOPY tree /", "cannot replace the link `/link`");
     shop.assert_fails("FROM base\nADD logs /logs", "the context has no `logs`");
+}
+
+/// Copies this machine's tar and its libraries into `folder`. That of BusyBox ignores the failure.
+fn copy_gnu_tar(folder: &Path) {
+    fs::create_dir(folder).unwrap();
+    let loaded = text(&Command::new("ldd").arg("/bin/tar").output().unwrap().stdout);
+    for file in loaded.split_whitespace().filter(|word| word.starts_with('/')).chain(["/bin/tar"]) {
+        fs::copy(file, folder.join(Path::new(file).file_name().unwrap())).unwrap();
+    }
+}
+
+#[test]
+fn large_owner_fails_a_chown_with_the_limit_and_is_left_out_of_an_archive_with_a_warning() {
+    let (_servers, shop) = start();
+    shop.repo.write("file", "content");
+    copy_gnu_tar(&shop.repo.path.join("gnu"));
+    for (archive, owner) in [("large.tar", "--owner=:114000"), ("small.tar", "--owner=:7")] {
+        let mut tar = Command::new("tar");
+        tar.args(["-cf", archive, owner, "--group=:0", "file"]).current_dir(&shop.repo.path);
+        assert!(tar.status().unwrap().success());
+    }
+    let start = "FROM base\nCOPY gnu /gnu\nCOPY *.tar /\nENV LD_LIBRARY_PATH=/gnu\n";
+
+    let unpacks = format!(
+        "{start}RUN mkdir once && /gnu/tar xf large.tar -C once
+        RUN test $(cat once/file):$(stat -c %u once/file) = content:0
+        RUN /gnu/tar xf small.tar && test $(stat -c %u file) = 7"
+    );
+    let id = shop.push("Dockerfile", &unpacks);
+    shop.steps(&id);
+    assert_eq!(shop.log(&id).matches("warning: an archive has an owner above 65534").count(), 1);
+
+    for command in ["chown 114000 gnu", "/gnu/tar xf large.tar && chown :65535 file"] {
+        shop.assert_fails(&format!("{start}RUN {command}"), "up to 65534, and a file was given");
+    }
+    shop.assert_fails(
+        &format!("{start}RUN /gnu/tar --same-owner -xf large.tar"),
+        "--no-same-owner",
+    );
 }
 
 #[test]
