@@ -11,7 +11,11 @@ use swell_records::{
     tables::{ReadTables, TablesError, key},
 };
 use swell_rules::network::addresses::{Frontends, preferred, routed_services, url};
-use swell_values::{ids::DeploymentId, service::ServiceKey, units::Timestamp};
+use swell_values::{
+    ids::DeploymentId,
+    service::ServiceKey,
+    units::{Millis, Timestamp},
+};
 
 /// The view of `domain` at `now`.
 pub fn domain_view<T: ReadTables>(
@@ -83,6 +87,21 @@ fn problem<T: ReadTables>(
     Ok(Some(text))
 }
 
+/// The warning that a gateway waits less long for `service` than it `wants`.
+pub(crate) fn timeout_warning(
+    frontends: &Frontends,
+    service: &ServiceKey,
+    wants: Option<Millis>,
+) -> Option<String> {
+    let wants = wants?;
+    let (gateway, limit) = frontends.timeout_max(service).filter(|(_, limit)| *limit < wants)?;
+    Some(format!(
+        "{} has a `proxy.timeout` of {wants}, but gateway {gateway} waits at most {limit}, unless \
+         its `response_timeout_max` is raised",
+        service.service
+    ))
+}
+
 /// Where users reach `deployment`.
 pub fn addresses_view<T: ReadTables>(
     tables: &T,
@@ -104,7 +123,9 @@ pub fn addresses_view<T: ReadTables>(
             } else {
                 frontends.urls_of(tables, &service, &domains)?
             };
-            services.push(ServiceAddresses { service: service.service.to_string(), urls, calls });
+            let warnings = Vec::from_iter(timeout_warning(&frontends, &service, routed.timeout));
+            let service = service.service.to_string();
+            services.push(ServiceAddresses { service, urls, calls, warnings });
         }
     }
 

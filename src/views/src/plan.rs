@@ -16,6 +16,7 @@ use swell_records::{
 };
 use swell_rules::{
     authorization::policy::{approvals_needed, check_request, time_for},
+    network::addresses::Frontends,
     rollout::{
         migration::changed_images,
         plan::{Timing, least_duration, least_rollback_duration, wave_deadline},
@@ -29,12 +30,14 @@ use swell_rules::{
 };
 use swell_values::{
     ids::{DeploymentId, EnvironmentName, ReleaseId},
+    service::ServiceKey,
     units::Millis,
 };
 use swell_wire::{distribution::spread_time, routing::traffic::RecentTotals};
 
 use crate::{
-    accessory::accessory_warnings, plan_traffic, secret::secret_warnings, targets::target_set,
+    accessory::accessory_warnings, domain::timeout_warning, plan_traffic, secret::secret_warnings,
+    targets::target_set,
 };
 
 /// The plan of a rollout of `release` to `environment`.
@@ -220,6 +223,24 @@ fn change_warning(change: &ReleaseChange) -> String {
     }
 }
 
+fn timeout_warnings<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+) -> Result<Vec<String>, TablesError> {
+    let frontends = Frontends::load(tables)?;
+    let mut warnings = Vec::new();
+    for (name, settings) in &release.file.service {
+        let service = ServiceKey {
+            pipeline: release.id.pipeline.clone(),
+            environment: environment.clone(),
+            service: name.clone(),
+        };
+        warnings.extend(timeout_warning(&frontends, &service, settings.proxy.timeout));
+    }
+    Ok(warnings)
+}
+
 /// Warnings to show before `release` is deployed to `environment`: that the deploy would be
 /// refused, or what a rollback does not undo.
 fn warnings<T: ReadTables>(
@@ -241,6 +262,7 @@ fn warnings<T: ReadTables>(
     warnings.extend(loss_warning(tables, release, environment, purpose)?);
     warnings.extend(data_warnings(tables, release, environment)?);
     warnings.extend(accessory_warnings(tables, release, environment)?);
+    warnings.extend(timeout_warnings(tables, release, environment)?);
     warnings.extend(release_changes(tables, environment, release)?.iter().map(change_warning));
 
     let history = TaskHistory::load(tables, &id.pipeline, environment)?;

@@ -154,3 +154,25 @@ fn internal_service_is_public_once_its_deploy_has_ended_and_strangers_never_reac
         status() == 404
     });
 }
+
+#[test]
+fn timeout_above_the_limit_of_a_gateway_is_reported_by_the_plan_and_by_the_deploy() {
+    let site = Site::start(1);
+    let granted = site_section("api", "proxy.timeout = '15m'");
+    start_deploy(
+        &site,
+        "shop",
+        1,
+        &(site_section("web", "proxy.timeout = '1h'") + &granted + DEPLOY),
+    );
+    let rollout = site.ended_rollout("shop", 0);
+    site.ok(&["env", "create", "staging"]);
+
+    let planned = site.ok(&["plan", "shop", "--env=staging"]);
+    let deployed = site.ok(&["status", rollout["id"].as_str().unwrap(), "--watch"]);
+    let shown = site.ok(&["status", rollout["id"].as_str().unwrap()]);
+    for said in [planned, deployed, shown] {
+        assert!(said.contains("web has a `proxy.timeout` of 1h, but gateway"), "{said}");
+        assert!(said.contains("at most 15m") && !said.contains("api has a"), "{said}");
+    }
+}

@@ -246,8 +246,14 @@ pub fn undeployed_line(pipeline: &str, release: &str) -> String {
     format!("no environment deploys {release} automatically; deploy it with `{command}`")
 }
 
+/// Says where a service is called, and which of its settings a gateway does not follow.
+pub fn service_notes(addresses: &ServiceAddresses) -> Vec<String> {
+    let warnings = addresses.warnings.iter().map(|warning| format!("warning: {warning}"));
+    call_lines(addresses).into_iter().chain(warnings).collect()
+}
+
 /// Says where a service is called, if its pipeline file asks for calls.
-pub fn call_lines(addresses: &ServiceAddresses) -> Vec<String> {
+fn call_lines(addresses: &ServiceAddresses) -> Vec<String> {
     let ServiceAddresses { service, calls: Some(calls), .. } = addresses else { return Vec::new() };
     let callers = match calls.callers.as_slice() {
         [] if calls.internal => "its own pipeline".to_owned(),
@@ -274,7 +280,7 @@ pub fn address_lines(pipeline: &str, environment: &str, addresses: &AddressesVie
         let command = format!("swell domain add DOMAIN {pipeline}/{environment}/{}", first.service);
         lines.push(format!("no gateway serves a domain of {pipeline}; add one with `{command}`"));
     }
-    lines.extend(addresses.services.iter().flat_map(call_lines));
+    lines.extend(addresses.services.iter().flat_map(service_notes));
     if addresses.maintenance.is_some() {
         let command = format!("swell maintenance off {pipeline} -e {environment}");
         lines.insert(0, format!("users get the maintenance page until you run `{command}`"));

@@ -98,6 +98,9 @@ pub struct ServiceAddresses {
     pub urls: Vec<String>,
     /// Set if other services can call this one by name.
     pub calls: Option<CallsView>,
+    /// Sentences about settings of the service that a gateway does not follow.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// How other services call a service.

@@ -14,8 +14,8 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     follow::{
-        FollowedResource, Once, ResourceKind, call_lines, counts, exit_of, follow, other_details,
-        verdict,
+        FollowedResource, Once, ResourceKind, counts, exit_of, follow, other_details,
+        service_notes, verdict,
     },
     human,
     output::info,
@@ -255,7 +255,7 @@ fn with_rollout_details(mut out: String, rollout: &RolloutView, now: u64) -> Str
     out.extend(traffic::arms(rollout).map(traffic::comparison));
 
     let services = rollout.addresses.iter().flat_map(|addresses| &addresses.services);
-    out.extend(services.flat_map(call_lines).map(|line| line + "\n"));
+    out.extend(services.flat_map(service_notes).map(|line| line + "\n"));
     out
 }
 

@@ -15,7 +15,7 @@ pub use swell_api::progress::{
     failure_details::{failed_targets, other_details, other_failed_targets},
     lines::{counts, verdict},
     once::Once,
-    resource::{FollowedResource, address_lines, call_lines, short_ref},
+    resource::{FollowedResource, address_lines, service_notes, short_ref},
 };
 
 use swell_values::units::Millis;

@@ -326,11 +326,14 @@ impl Limits {
         true
     }
 
-    /// The response timeout of a service that asks for `wanted`. It may always have as much as a
-    /// service that does not ask.
+    /// A service that asks for a timeout may always have as much as one that does not.
+    pub fn longest_response_timeout(&self) -> Millis {
+        self.response_timeout_max.max(self.response_timeout)
+    }
+
+    /// The response timeout of a service that asks for `wanted`.
     pub fn response_timeout_for(&self, wanted: Option<Millis>) -> Millis {
-        let longest = self.response_timeout_max.max(self.response_timeout);
-        wanted.map_or(self.response_timeout, |wanted| wanted.min(longest))
+        wanted.map_or(self.response_timeout, |wanted| wanted.min(self.longest_response_timeout()))
     }
 
     /// How long the response of a service that asks for `wanted` may pause.

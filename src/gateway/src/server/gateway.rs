@@ -247,7 +247,8 @@ impl Gateway {
         hosts.named = hosts.named.into_iter().take(Frontend::NAMED_MAX).collect();
         let internal = self.config.internal;
         let has_listener = http.or(https).or(internal).is_some();
-        has_listener.then(|| Box::new(Frontend { http, https, hosts, internal }))
+        let timeout_max = Some(self.config.limits.longest_response_timeout());
+        has_listener.then(|| Box::new(Frontend { http, https, hosts, internal, timeout_max }))
     }
 
     /// Moves each listener into a task that accepts its connections until `shutdown`.

@@ -461,6 +461,7 @@ fn print_golden() {
         https: None,
         hosts: Default::default(),
         internal: None,
+        timeout_max: None,
     };
     world.put(&GatewayFrontend { gateway: "edge".into(), serves: ServedServices::All, frontend });
     world.put(&CallableService {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use swell_values::{
     ids::EnvironmentName,
     service::{ServedServices, ServiceKey},
+    units::Millis,
 };
 
 use super::{DomainName, DomainTarget, HostPattern, Site};
@@ -106,6 +107,9 @@ pub struct Frontend {
     /// The first address of its internal range, at which services call each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub internal: Option<SocketAddr>,
+    /// The longest `proxy.timeout` that it grants. A gateway of 0.2.0 does not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_max: Option<Millis>,
 }
 
 impl Frontend {

@@ -15,6 +15,7 @@ use swell_records::{
 use swell_values::{
     ids::{DeploymentId, ServiceName},
     service::ServiceKey,
+    units::Millis,
 };
 
 /// The most addresses that are listed for one service.
@@ -41,6 +42,13 @@ impl Frontends {
     /// The gateways that send the requests for `domain` to its target.
     pub fn serving(&self, domain: &Domain) -> Vec<&GatewayFrontend> {
         self.all.iter().filter(|gateway| serves(gateway, domain)).collect()
+    }
+
+    /// The name of the gateway that grants `service` the shortest `proxy.timeout`, and that time.
+    pub fn timeout_max(&self, service: &ServiceKey) -> Option<(&str, Millis)> {
+        let serving = self.all.iter().filter(|gateway| gateway.serves.contains(service));
+        let limits = serving.filter_map(|it| Some((it.gateway.as_str(), it.frontend.timeout_max?)));
+        limits.min_by_key(|(_, limit)| *limit)
     }
 
     /// Whether a gateway's own entry covers a host of `name`.
@@ -151,6 +159,8 @@ pub struct RoutedService {
     pub name: ServiceName,
     /// Whether it is known to speak HTTP, unlike a database with a port.
     pub speaks_http: bool,
+    /// Its `proxy.timeout`.
+    pub timeout: Option<Millis>,
 }
 
 /// The services of a deployment that have a port for traffic.
@@ -170,15 +180,22 @@ pub fn routed_services<T: ReadTables>(
     if let Some(detachment) = deployment.detached {
         for (name, service) in detachment.services {
             let Some(port) = service.traffic_port else { continue };
-            services.push(RoutedService { name, speaks_http: port.as_str() == "http" });
+            services.push(RoutedService {
+                name,
+                speaks_http: port.as_str() == "http",
+                timeout: None,
+            });
         }
     } else if let Some(stable) = &deployment.stable
         && let Some(release) = tables.get::<Release>(&release_key(stable))?
     {
         for (name, service) in &release.file.service {
             if service.traffic_port().is_some() {
-                services
-                    .push(RoutedService { name: name.clone(), speaks_http: service.speaks_http() });
+                services.push(RoutedService {
+                    name: name.clone(),
+                    speaks_http: service.speaks_http(),
+                    timeout: service.proxy.timeout,
+                });
             }
         }
     }

@@ -56,7 +56,8 @@ fn remove(domain: &str) -> DomainAction {
 
 fn gateway(hosts: Hosts) -> DomainAction {
     let http = "127.0.0.1:7480".parse().ok();
-    let frontend = Some(Box::new(Frontend { internal: None, http, https: None, hosts }));
+    let frontend =
+        Some(Box::new(Frontend { internal: None, http, https: None, hosts, timeout_max: None }));
     DomainAction::RecordFrontend { gateway: "edge".into(), serves: ServedServices::All, frontend }
 }
 

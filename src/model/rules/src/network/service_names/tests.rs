@@ -111,7 +111,13 @@ fn disconnected_gateway_carries_calls_only_if_there_is_no_other() {
     let mut world = World::new();
     let mut add = |ip: &str, is_connected: bool| {
         let internal = format!("{ip}:30000").parse().ok();
-        let frontend = Frontend { http: None, https: None, hosts: Hosts::default(), internal };
+        let frontend = Frontend {
+            http: None,
+            https: None,
+            hosts: Hosts::default(),
+            internal,
+            timeout_max: None,
+        };
         world.put(&GatewayFrontend { gateway: ip.into(), serves: ServedServices::All, frontend });
         let disconnected_at = (!is_connected).then_some(world.now);
         world.put(&RegisteredGateway {
