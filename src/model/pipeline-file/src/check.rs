@@ -261,7 +261,7 @@ impl Checker<'_> {
         self.doubly_set(path, &service.env, service.secrets.keys());
         if let Probe::Http { port, .. } | Probe::Tcp { port } = service.health.probe() {
             if !has_port(port.as_str()) {
-                let help = self.which_port(service, port.as_str());
+                let help = Self::which_port(path, service, port.as_str());
                 self.add(
                     &format!("{path}.health.port"),
                     "undefined",
@@ -270,7 +270,7 @@ impl Checker<'_> {
                 );
             }
         } else if service.health.http.is_some() {
-            let help = self.which_port(service, "http");
+            let help = Self::which_port(path, service, "http");
             let message = format!("`{path}.health` does not say which port to probe");
             self.add(&format!("{path}.health.http"), "missing_key", message, Some(help));
         }
@@ -291,7 +291,8 @@ impl Checker<'_> {
             self.contradiction(&path, format!("`{name}` is also a service"), "rename one of them");
         }
 
-        for (port, _) in accessory.ports.iter().filter(|(_, port)| **port == Port::Auto) {
+        let is_unnumbered = |port: &Port| *port == Port::Auto && !accessory.awaits_image_ports;
+        for (port, _) in accessory.ports.iter().filter(|(_, port)| is_unnumbered(port)) {
             let message = "clients reach an accessory by its name and a fixed port";
             self.contradiction(&format!("{path}.ports.{port}"), message, "write the port's number");
         }
@@ -334,10 +335,13 @@ impl Checker<'_> {
         }
     }
 
-    fn which_port(&self, service: &Service, meant: &str) -> String {
+    fn which_port(path: &str, service: &Service, meant: &str) -> String {
         let names: Vec<_> = service.ports.keys().map(|name| name.as_str()).collect();
         match (nearest(meant, names.iter().copied()), names.is_empty()) {
             (Some(near), _) => format!("write `port = \"{near}\"`"),
+            (None, true) if path.starts_with("accessory.") => {
+                format!("add `ports = {{ {meant} = NUMBER }}` to the accessory")
+            }
             (None, true) => format!("add `ports = {{ {meant} = \"auto\" }}` to the service"),
             (None, false) => format!("its ports are: {}", names.join(", ")),
         }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The ports of an image that do not tell on which of them a service takes requests, or that are
-/// more than a service may have.
+/// more than a service may have. Empty if an accessory needs a port, and its image exposes none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AmbiguousPorts(pub Vec<u16>);
 
@@ -32,16 +32,18 @@ impl Service {
     /// Takes the ports of the pinned image, if the file left them open.
     ///
     /// With `health.http`, the image's only port becomes the port `http`. An image without any gets
-    /// a number in `PORT`. Without an HTTP probe, the ports are named like `tcp-5432`. The pipeline
-    /// reaches those by name, and no gateway leads to them: an image must not be able to publish a
-    /// service whose file never asked for it.
+    /// a number in `PORT`, unless it is that of an accessory, whose clients must know the number.
+    /// Without an HTTP probe, the ports are named like `tcp-5432`. The pipeline reaches those by
+    /// name, and no gateway leads to them: an image must not be able to publish a service whose
+    /// file never asked for it.
     pub fn take_image_ports(&mut self, is_accessory: bool) -> Result<(), AmbiguousPorts> {
         if !std::mem::take(&mut self.awaits_image_ports) || !self.is_private() {
             return Ok(());
         }
         let exposed = Vec::from_iter(self.pinned.iter().flat_map(|it| it.ports.iter().copied()));
         let most = if self.ports.is_empty() { PORTS_MAX } else { 1 };
-        if exposed.len() > most {
+        let is_lacking = is_accessory && !self.ports.is_empty() && exposed.is_empty();
+        if exposed.len() > most || is_lacking {
             return Err(AmbiguousPorts(exposed.into_iter().take(PORTS_MAX).collect()));
         }
 
@@ -115,6 +117,21 @@ mod tests {
         let services = PipelineFile::parse(text).unwrap().service;
         let awaiting = services.iter().filter(|(_, service)| service.awaits_image_ports);
         assert_eq!(Vec::from_iter(awaiting.map(|(name, _)| name.as_str())), ["cache", "web"]);
+    }
+
+    #[test]
+    fn accessory_with_an_http_probe_gets_the_only_port_of_its_image() {
+        let search = |exposed| pinned("accessory", "health.http = '/'", exposed);
+        assert_eq!(numbers(&search(&[7700]).unwrap()), [Port::Fixed(7700)]);
+        assert_eq!(search(&[]), Err(AmbiguousPorts(Vec::new())));
+        assert_eq!(search(&[1, 2]), Err(AmbiguousPorts(vec![1, 2])));
+    }
+
+    #[test]
+    fn accessory_without_an_image_is_told_to_write_a_number() {
+        let text = "accessory.a = { command = ['a'], health.http = '/' }";
+        let help = PipelineFile::parse(text).unwrap_err().remove(0).help.unwrap();
+        assert!(help.contains("`ports = { http = NUMBER }`"), "{help}");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::{
 
 pub(crate) use self::passwords::{Passwords, secret_names};
 use swell_pipeline_file::{PipelineFile, Port, Service, Variable, expand};
-use swell_records::build::Build;
+use swell_records::build::{Build, UnusableImage};
 use swell_sandbox::shim::DEFAULT_PATH;
 use swell_values::{
     ids::{PortName, ServiceName},
@@ -57,7 +57,9 @@ impl Plan {
         let image = Arc::new(image);
         let mut service = Service { pinned: Some(Arc::clone(&image)), ..accessory.clone() };
         service.take_image_ports(true).map_err(|ports| {
-            format!("its image exposes the ports {:?}, so it needs `ports`", ports.0)
+            let unusable =
+                UnusableImage::AmbiguousPorts { service: name.to_string(), ports: ports.0 };
+            format!("{unusable}; write `ports = {{ http = NUMBER }}`")
         })?;
         let number = |(index, (name, port)): (u16, (&PortName, &Port))| match port {
             Port::Fixed(number) => (name.clone(), *number),

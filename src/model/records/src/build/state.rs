@@ -304,12 +304,15 @@ pub enum UnusableImage {
     Missing(String),
     #[error("`args` needs the entry point of `{0}`, which version 0.1.0 did not record")]
     EntryPointUnknown(String),
-    #[error("`{service}` has no `ports`, and its image exposes several: {}", numbers(ports))]
+    #[error("`{service}` has no `ports`, and its image exposes {}", none_or_several(ports))]
     AmbiguousPorts { service: String, ports: Vec<u16> },
 }
 
-fn numbers(ports: &[u16]) -> String {
-    Vec::from_iter(ports.iter().map(u16::to_string)).join(", ")
+fn none_or_several(ports: &[u16]) -> String {
+    if ports.is_empty() {
+        return "none".to_owned();
+    }
+    format!("several: {}", Vec::from_iter(ports.iter().map(u16::to_string)).join(", "))
 }
 
 impl Attempt {
