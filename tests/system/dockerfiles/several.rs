@@ -113,8 +113,13 @@ fn three_images_share_a_database_and_roll_back_together_and_a_change_builds_only
     assert_eq!(ask(client.gateway, "api.shop.production", "/version").unwrap().0, 404);
     let users = Traffic::start(client.gateway, "web.shop.production", 1);
 
-    let steps = shop.steps(&shop.push("worker/version", "2"));
+    let build = shop.push("worker/version", "2");
+    let steps = shop.steps(&build);
     assert_eq!(steps.matches("done").count(), 3, "only the worker's steps run: {steps}");
+    let status = client.ok(&["status", &build]);
+    let (others, worker) = status.split_once("    worker:\n").expect(&status);
+    assert!(others.contains("    api:\n") && others.contains("    web:\n"), "{status}");
+    assert!(worker.contains("COPY work /") && !others.contains("COPY work /"), "{status}");
     let second = wait_for(&client, ["1", "1", "2", "first"]);
     assert_eq!(second[..2], first[..2], "the other images are the same");
     assert_deployed(&client, 1);

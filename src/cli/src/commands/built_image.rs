@@ -32,10 +32,15 @@ const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 /// The width at which a step's instruction is cut.
 const TEXT_CHARS_MAX: usize = 70;
 
-/// One line for each step.
+/// One line for each step, under the name of its image and stage if it has one.
 pub(super) fn steps_text(steps: &[BuildStepView], now: u64) -> String {
     let mut out = String::new();
+    let mut stage = "";
     for step in steps {
+        if step.stage != stage {
+            stage = &step.stage;
+            out += &format!("    {}:\n", human::one_line(stage, TEXT_CHARS_MAX));
+        }
         let took = human::duration(step.duration_ms.unwrap_or(now.saturating_sub(step.started_at)));
         let how = match &step.state {
             Open::Known(StepState::Done) => took,

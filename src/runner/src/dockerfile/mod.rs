@@ -43,7 +43,7 @@ use crate::{
     run::{Run, Stop, lost},
 };
 use swell_dockerfile::{Action, Base, Mount, Plan, Source, Step};
-use swell_pipeline_file::PipelineFile;
+use swell_pipeline_file::{MAIN_IMAGE, PipelineFile};
 use swell_records::build::{Phase, PhaseRecord};
 use swell_sandbox::runtime;
 use swell_system::error_chain::chain;
@@ -170,11 +170,16 @@ impl Run {
         let steps: Vec<&Step> = steps_of(plan).collect();
         let last_command = steps.iter().rposition(|step| matches!(step.action, Action::Run(_)));
         let mut index = 0;
+        let is_one_of_several = progress.total > steps.len();
+        let image = match project.name.as_str() {
+            MAIN_IMAGE if is_one_of_several => "[build]",
+            name => name,
+        };
 
         for stage in &plan.stages {
             self.line(Phase::Build, &stage.text)?;
             let name = if plan.stages.len() > 1 { stage.name.as_str() } else { "" };
-            let name = format!("{} {name}", project.name);
+            let name = format!("{image} {name}");
             let mut layers = build.layers_of(&match &stage.base {
                 Base::Scratch => Source::Scratch,
                 Base::Image(name) => Source::Image(name.clone()),
