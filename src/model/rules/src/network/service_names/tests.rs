@@ -5,8 +5,12 @@
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
     domain::{Exposure, Frontend, GatewayFrontend, Hosts, INTERNAL_PORTS},
-    fleet::{EnvironmentAction, RegisteredGateway},
+    fleet::{
+        EnvironmentAction, RegisteredGateway, Target,
+        observation::{Observation, observation_key},
+    },
     rollout::Purpose,
+    tables::key,
 };
 use swell_values::{ids::GatewayId, service::ServedServices, testing::name};
 
@@ -134,4 +138,35 @@ fn disconnected_gateway_carries_calls_only_if_there_is_no_other() {
     assert_eq!(add("10.0.0.1", false), "[10.0.0.1:30006]");
     assert_eq!(add("10.0.0.2", true), "[10.0.0.2:30006]");
     assert_eq!(add("10.0.0.1", true), "[10.0.0.1:30006, 10.0.0.2:30006]");
+}
+
+#[test]
+fn target_cannot_claim_the_connections_of_a_service_that_is_placed_elsewhere() {
+    let cache = "[service.cache]
+        command = ['cache']
+        network = 'private'
+        instances = 1
+        ports.redis = 6379";
+    let (mut world, file) = World::with_fleet(2, &format!("{FILE}\n{cache}"));
+    world.deployed(1, &file);
+    let seen = |target| world.get::<Observation>(observation_key(&name("shop/production"), target));
+    let runs_cache = |seen: &Observation| {
+        seen.report.instances.iter().any(|instance| instance.service.as_str() == "cache")
+    };
+    let placed = world.members().iter().map(seen).find(runs_cache).unwrap();
+    let address = world.get::<Target>(key(placed.target)).info.address;
+
+    let mut report = placed.report.clone();
+    for instance in &mut report.instances {
+        instance.ports.insert(name("redis"), 20_001);
+    }
+    let from_both = world.members().iter().map(|target| (target, report.clone())).collect();
+    world.ok(world.reports(from_both));
+    for target in world.members() {
+        assert!(runs_cache(&world.get(observation_key(&name("shop/production"), target))));
+    }
+
+    let direct = Participant::of(&world.tables, &world.deployment()).unwrap().unwrap().direct;
+    let destination = direct.destinations.values().next().unwrap();
+    assert_eq!(destination.ports[&6379], [(address, 20_001).into()]);
 }
