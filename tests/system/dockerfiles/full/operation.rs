@@ -113,6 +113,99 @@ fn built_image_moves_off_a_drained_and_a_lost_target_after_its_base_is_removed()
     assert_eq!(users.stop().failures, [""; 0]);
 }
 
+/// A frontend from an imported image, a built API, and a built accessory. Each mounts files.
+const SEVERAL: &str = "
+[service.web]
+image = 'nginx'
+instances = 1
+files.'site.conf' = '/etc/nginx/conf.d/default.conf'
+files.'web/note' = '/usr/share/nginx/html/note'
+health = { http = '/', interval = '200ms', min_healthy = '0s' }
+stop.drain = '0s'
+
+[service.api]
+build = 'api'
+instances = 1
+files.'api/note' = '/usr/share/nginx/html/note'
+health = { http = '/', interval = '200ms', min_healthy = '0s' }
+stop.drain = '0s'
+
+[accessory.docs]
+build = 'docs'
+files.'docs/note' = '/usr/share/nginx/html/note'
+health = { http = '/', interval = '200ms', min_healthy = '0s' }
+
+[deploy.production]
+bake = '0s'
+keep_warm = '0s'
+";
+
+const SITE: &str = "server {
+    listen 80;
+    root /usr/share/nginx/html;
+    location /api/ { proxy_pass http://api/; proxy_connect_timeout 1s; }
+    location /docs/ { proxy_pass http://docs/; proxy_connect_timeout 1s; }
+}";
+
+const PAGES: [&str; 5] = ["web/note", "api/note", "api/page", "docs/note", "docs/page"];
+
+/// Waits until the services have the files of `release`. The accessory keeps those of the first.
+#[track_caller]
+fn wait_for_files(client: &Client, release: u8) {
+    for file in PAGES {
+        let number = if file.starts_with("docs") { 1 } else { release };
+        let path = format!("/{}", file.trim_start_matches("web/"));
+        client.wait_until(&format!("{file} is that of release {number}"), |client| {
+            let answer = ask(client.gateway, "web.shop.production", &path);
+            answer.is_ok_and(|answer| answer == (200, format!("{file} {number}")))
+        });
+    }
+}
+
+#[test]
+fn all_images_and_mounted_files_reach_a_new_target_after_a_restore_and_also_for_a_rollback() {
+    let mut site = Site::start(1);
+    site.servers.add_runner(1, None);
+    test_images::import(&site, "nginx");
+    let shop = Project::create(&site, SEVERAL);
+    for folder in ["api", "docs"] {
+        let dockerfile = "FROM nginx\nCOPY page /usr/share/nginx/html/";
+        shop.repo.write(&format!("{folder}/Dockerfile"), dockerfile);
+    }
+    for release in [1, 2] {
+        for file in PAGES {
+            shop.repo.write(file, &format!("{file} {release}"));
+        }
+        shop.steps(&shop.push("site.conf", SITE));
+        swell(&site, "deploy shop");
+        wait_for_files(&site, release);
+    }
+
+    swell(&site, "image rm nginx");
+    swell(&site, "backup keygen key");
+    swell(&site, "backup create backup --to key.pub");
+    site.servers.empty(1);
+    let restore = ["backup", "restore", "backup", "--key", "key", "--yes"];
+    crate::backups::finish_despite_crashes(&site.servers, 1, &restore, &[]);
+    site.wait_until("all is attached", |client| !swell(client, "status").contains("detached"));
+
+    // The new target can get nothing from the old one, so all comes from the backup.
+    site.servers.kill_machine("web-1");
+    site.add_target("");
+    wait_for_files(&site, 2);
+    swell(&site, "rollback shop --why test --detach");
+    wait_for_files(&site, 1);
+
+    // The accessory's newer image and files have never run anywhere.
+    swell(&site, "accessory apply shop+docs --release 2 --detach");
+    for file in ["docs/note", "docs/page"] {
+        site.wait_until(&format!("{file} has changed"), |client| {
+            let answer = ask(client.gateway, "web.shop.production", &format!("/{file}"));
+            answer.is_ok_and(|answer| answer == (200, format!("{file} 2")))
+        });
+    }
+}
+
 #[test]
 fn built_image_is_tested_promoted_and_deployed_under_a_new_name() {
     let (site, shop) = start(1);

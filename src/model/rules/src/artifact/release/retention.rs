@@ -168,7 +168,11 @@ pub fn unnamed_content<T: ReadReports>(
     })?;
     tables.for_each(Scan::all(), |bundle: Bundle| name(bundle.digest))?;
     tables.for_each(Scan::all(), |build: Build| {
-        build.attempts.iter().flat_map(Attempt::content).for_each(&mut name)
+        build.attempts.iter().flat_map(Attempt::content).for_each(&mut name);
+        // A finished image has no release until the other images and the tests are done too.
+        for (_, built) in build.live_attempt().into_iter().flat_map(Attempt::products) {
+            built.image.layers.iter().flat_map(|it| [it.digest, it.manifest]).for_each(&mut name);
+        }
     })?;
     tables.for_each_report(|_, report| {
         report.failure.iter().filter_map(|failure| failure.output_blob).for_each(&mut name)

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use swell_pipeline_file::BuiltImage;
-use swell_records::{image::ImageAction, release::Release};
+use swell_records::{backup::essential_content, image::ImageAction, release::Release};
 use swell_values::{
     ids::ReleaseId,
     image::{Image, Layer},
@@ -120,4 +120,36 @@ fn build_without_caches_is_offered_nothing_and_may_still_save() {
     let offer = start(&mut world, BuildId(2), 1, 1);
     assert_eq!((offer.unchanged_since, offer.caches), (None, vec![None]));
     assert_eq!(offer.scope.as_deref(), Some(MAIN));
+}
+
+#[test]
+fn every_image_and_mounted_file_is_kept_from_its_upload_on_and_is_backed_up() {
+    let text = "service.api.build = 'api'
+        service.web = { image = 'os', files.a = '/a' }
+        accessory.db = { build = 'db', files.b = '/b' }";
+    let file = Box::new(PipelineFile::parse(text).unwrap());
+    let mut world = world();
+    import_base(&mut world, 100);
+    let build = request(&mut world, MAIN, 1, Cause::Push);
+    start(&mut world, build, 1, 1);
+
+    let mut layers = Vec::new();
+    for (name, number) in file.products().into_keys().zip(201..=u8::MAX) {
+        let image = Arc::new(image(number, &[number]));
+        let built = BuiltImage { image, configuration: String::new(), bases: BTreeMap::new() };
+        world.ok(BuildAction::RecordImage { build, attempt: 1, built: Box::new(built), name });
+        layers.push(Digest([number; 32]));
+    }
+    assert_eq!(layers.len(), 4);
+    assert!(unnamed_content(&world.tables, layers.clone()).unwrap().is_empty());
+
+    for phase in Phase::ALL {
+        world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
+    }
+    world.ok(BuildAction::Succeed { build, attempt: 1, artifact: artifact(1), file, log: None });
+    world.ok(ImageAction::Remove { name: name("os") });
+    layers.push(Digest([100; 32]));
+    let essential = essential_content(&world.tables).unwrap();
+    assert!(layers.iter().all(|layer| essential.contains(layer)));
+    assert!(unnamed_content(&world.tables, layers).unwrap().is_empty());
 }
