@@ -52,7 +52,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const MAKE_HISTORY: &str = "make-history";
 
 /// The name and the description of each benchmark.
-const BENCHES: [(&str, &str); 21] = [
+const BENCHES: [(&str, &str); 22] = [
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
     (
@@ -79,6 +79,7 @@ const BENCHES: [(&str, &str); 21] = [
     ),
     ("gateway", "requests a second through the gateway, beside HAProxy and nginx"),
     ("history", "a server after 30 days beside its first day: start, requests, memory, snapshot"),
+    ("images", "a cold build of three images, beside buildah building one after the other"),
     (
         "instance",
         "a private instance: requests a second beside the host's network, start beside podman",
@@ -213,7 +214,8 @@ async fn bench(name: &str, setup: &Setup) -> Result<()> {
         "container" => container::run(setup, Report::new("container")).await,
         "data" => data::run(setup, Report::new("data")).await,
         "distribution" => distribution::run(setup, Report::new("distribution")).await,
-        "dockerfile" => dockerfile::run(setup, Report::new("dockerfile")).await,
+        "dockerfile" => dockerfile::run(setup, Report::new("dockerfile"), &dockerfile::ONE).await,
+        "images" => dockerfile::run(setup, Report::new("images"), &dockerfile::THREE).await,
         "failover" => failover::run(setup, Report::new("failover")).await,
         "fleet" => fleet::run(setup, Report::new("fleet")).await,
         "fleet3" => fleet::three_servers::run(setup, Report::new("fleet3")).await,
