@@ -94,6 +94,8 @@ pub struct Build {
     /// The hosts that the build needs beside the cluster's package hosts.
     pub hosts: Vec<String>,
     pub secrets: Vec<String>,
+    /// Whether it needs higher limits than the defaults.
+    pub is_large: bool,
     /// The file, relative to the repository's root, that determines the downloads.
     pub cache_key: Option<String>,
     /// The directory for the downloads, if the project's tools would look into `.cache`.
@@ -109,6 +111,8 @@ pub struct ImageBuild {
     pub path: String,
     pub context: String,
     pub target: Option<String>,
+    /// Whether that stage is fit for production, although its name says otherwise.
+    pub is_misnamed: bool,
     pub args: BTreeMap<String, String>,
 }
 

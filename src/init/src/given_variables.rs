@@ -17,11 +17,17 @@ use crate::{
 /// Variables that describe the machine on which the env file was used, or configure Docker.
 const OF_THE_MACHINE: &str =
     r"\A(PORT|HOST|HOSTNAME|HOME|PATH|USER|PWD|(SWELL|COMPOSE|DOCKER)_.*)\z";
-/// Names of the kinds of variables that hold no secret.
-const HARMLESS: &str = concat!(
-    r"\A(TZ|LANG|LC_[A-Z]+)\z|",
-    r"(\A|_)(ENV|ENVIRONMENT|LEVEL|HOST|DOMAIN|PORT|REGION|LOCALE|LANGUAGE|TIME_?ZONE)\z",
-);
+/// The kinds of variables that hold no secret: patterns of the name's end, and of the value. A name
+/// alone proves nothing, because a password may have slipped into the wrong line.
+const HARMLESS: [(&str, &str); 7] = [
+    ("HOST|DOMAIN", r"(\w+://)?(([a-z0-9-]+\.)+[a-z]{2,}|\d{1,3}(\.\d{1,3}){3})(:\d{1,5})?/?"),
+    ("PORT", r"\d{1,5}"),
+    ("ENV|ENVIRONMENT", "(?i)prod|production|staging|stage|preview|demo|live"),
+    ("LEVEL", r"(?i)trace|debug|verbose|info|notice|warn|warning|error|critical|fatal|silent|\d"),
+    ("REGION", r"auto|[a-z]{2}(-[a-z]+)+-\d"),
+    ("LANG|LC_[A-Z]+|LOCALE|LANGUAGE", r"(C|[a-z]{2}([_-][A-Za-z]{2})?)(\.(?i:utf-?8))?"),
+    ("TZ|TIME_?ZONE", "UTC|[A-Z][a-z]+(/[A-Z][A-Za-z_-]+){1,2}"),
+];
 /// Values in which no login and no passphrase fits: an origin or a host, an email address, a time
 /// zone, a path, or up to three words.
 const SIMPLE: &str = concat!(
@@ -107,13 +113,18 @@ impl GivenVariables {
         let is_plain_already = self.values_of(name).any(|present| present.is_some());
         // The path of a URL may be all that protects it.
         let is_origin = name.ends_with("URL") && matches(r"\A\w+://[\w.-]+(:\d+)?/?\z", value);
-        let is_known = is_plain_already || is_origin || matches(HARMLESS, name);
+        let kind = HARMLESS.iter().find(|(end, _)| matches(&format!(r"(\A|_)({end})\z"), name));
+        let is_known = match kind {
+            Some((_, form)) => matches(&format!(r"\A({form})\z"), value),
+            None => is_plain_already || is_origin,
+        };
         let is_debug = is_debug_variable(&format!("{name}={value}")) && !is_secret_name(name);
         let is_committed = self.values_of(name).flatten().any(|present| present == literal(value));
         // Mail services make passwords of 16 small letters.
         let is_simple = matches(SIMPLE, value) && !matches(r"\A[a-z]{16}\z", value);
         is_switch(value)
-            || (is_committed || is_simple) && (is_debug || is_known && !looks_secret(name, value))
+            || (is_committed || is_simple) && is_debug
+            || (is_committed || is_simple && is_known) && !looks_secret(name, value)
     }
 
     /// An env file was written for another place. Its values must not undo what ties the
@@ -331,6 +342,19 @@ secrets.API_KEY = "api_key"
         for name in ["MYSQL_CONN", "ADMIN_LOGIN", "DB_URL", "ORACLE_HOST", "MAIL_URL", "TITLE"] {
             for value in values {
                 let mut given = given();
+                given.adopt(name, value, &BTreeMap::new()).unwrap();
+                assert!(!given.text.contains(value), "{name}={value}");
+            }
+        }
+    }
+
+    #[test]
+    fn password_of_one_word_is_not_committed_under_a_harmless_name() {
+        for name in ["PG_HOST", "MAIL_HOST", "DB_PORT", "APP_ENV", "LOG_LEVEL", "S3_REGION", "TZ"] {
+            for value in ["Summer24", "swordfish", "Summer.24"] {
+                let text = format!("{FILE}env.MAIL_HOST = 'mail.test'\n");
+                let file = PipelineFile::parse(&text).unwrap();
+                let mut given = GivenVariables::new(text, file, "production");
                 given.adopt(name, value, &BTreeMap::new()).unwrap();
                 assert!(!given.text.contains(value), "{name}={value}");
             }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use swell_pipeline_file::{PipelineFile, Service};
 
 use crate::{
+    file_edits::rest_of_line,
     project::{Project, View},
     providers,
     request::Request,
@@ -98,10 +99,13 @@ pub fn hazards(text: &str, environment: &str) -> Vec<Hazard> {
     for (name, service) in &file.service {
         let mut env = service.env.clone();
         env.extend(of_environment.into_iter().flat_map(|(_, settings)| settings.env.clone()));
-        found.extend(of_program(&file, name.as_str(), service, &env));
+        found.extend(of_program(name.as_str(), service, &env));
     }
     for (name, accessory) in &file.accessory {
-        found.extend(of_program(&file, name.as_str(), accessory, &accessory.env));
+        found.extend(of_program(name.as_str(), accessory, &accessory.env));
+    }
+    for (name, program) in file.named_programs() {
+        found.extend(development_target(text, &file, name.as_str(), program));
     }
     found.sort();
     found.dedup();
@@ -152,12 +156,7 @@ fn left_out(text: &str, file: &PipelineFile) -> Vec<Hazard> {
         .collect()
 }
 
-fn of_program(
-    file: &PipelineFile,
-    name: &str,
-    program: &Service,
-    env: &BTreeMap<String, String>,
-) -> Vec<Hazard> {
+fn of_program(name: &str, program: &Service, env: &BTreeMap<String, String>) -> Vec<Hazard> {
     // A script can set variables, and a variable can hold options.
     let command = program.own_words().join(" ");
     let mut variables: Vec<String> = env.iter().map(|(name, it)| format!("{name}={it}")).collect();
@@ -167,7 +166,6 @@ fn of_program(
 
     let mut debug = captures(DEBUG_WORDS, &options);
     debug.extend(variables.iter().filter(|it| is_debug_variable(it)).cloned());
-    debug.extend(development_target(file, program));
     let without_fsync = captures(WITHOUT_FSYNC, &format!("{command}\n{}", variables.join("\n")));
 
     let hazard = |kind, detail: &String| Hazard {
@@ -188,15 +186,25 @@ pub(crate) fn is_debug_variable(assignment: &str) -> bool {
     !matches(LABELS, name) && rules.any(|rule| is_whole(rule.0, name) && is_whole(rule.1, value))
 }
 
-/// The stage for development that the image of `program` is built from.
-fn development_target(file: &PipelineFile, program: &Service) -> Option<String> {
-    let target = match (&program.build, &program.image) {
-        (Some(build), _) => build.target.as_ref()?,
-        (None, None) => file.build.target.as_ref()?,
+/// The stage for development that the image of `program` is built from. Only the name shows that,
+/// so a comment in `text` can deny it.
+fn development_target(
+    text: &str,
+    file: &PipelineFile,
+    name: &str,
+    program: &Service,
+) -> Option<Hazard> {
+    let (target, path) = match (&program.build, &program.image) {
+        (Some(build), _) => (build.target.as_ref()?, vec!["service", name, "build", "target"]),
+        (None, None) => (file.build.target.as_ref()?, vec!["build", "target"]),
         (None, Some(_)) => return None,
     };
+    if matches(r"#\s*fit for production", rest_of_line(text, &path).unwrap_or_default()) {
+        return None;
+    }
     let stage = capture(r"(?i)\A((?:.*[_-])?(?:dev|development|debug)(?:[_-]envs?)?)\z", target)?;
-    Some(format!("target = \"{stage}\""))
+    let detail = printable(&format!("target = \"{stage}\""));
+    Some(Hazard { kind: HazardKind::Debug, service: name.to_owned(), detail })
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ pub fn keep_volume(service: &mut Service) {
 
 /// Tells the known images their address, unless one of their variables does.
 pub fn set_addresses(draft: &mut Draft) {
+    let mut notes = Vec::new();
     for service in draft.services.iter_mut().filter(|service| service.takes_requests()) {
         let has_one = service.env.values().any(|it| matches(r"\$\{(url|domain)", it));
         if let Some(name) = look_up(&ADDRESSES, service)
@@ -56,8 +57,10 @@ pub fn set_addresses(draft: &mut Draft) {
             && !service.has_variable(name)
         {
             service.set(name, "${url}");
+            notes.push(format!("service.{} gets the site's address in {name}", service.name));
         }
     }
+    notes.into_iter().for_each(|note| draft.check(note));
 }
 
 /// Names what only the published images of a Compose file could tell.

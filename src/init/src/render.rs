@@ -16,6 +16,9 @@ const ALIVE_STATUSES: &str = "[301, 302, 307, 401, 403, 404, 405, 429]";
 /// them: each may count against a rate limit, or store a session.
 const PROBE_INTERVAL: &str = "10s";
 
+/// The limits of a build that is likely to exceed the defaults.
+const LARGE_BUILD: [(&str, &str); 3] = [("memory", "5GiB"), ("disk", "30GiB"), ("timeout", "2h")];
+
 /// The text of the file, which deploys `branch` to `environment`.
 pub fn render(draft: &Draft, branch: &str, environment: &str) -> String {
     let mut file = File { text: String::new(), draft };
@@ -123,18 +126,18 @@ impl File<'_> {
             self.section("Services and tasks without `image` run the image that this builds.");
             self.line("[build]");
             self.dockerfile("", dockerfile);
-            self.network(build);
+            self.resources(build);
         } else if self.draft.programs().any(|service| service.build.is_some()) {
             self.section("These settings hold for the `build` of each service.");
             self.line("[build]");
-            self.network(build);
+            self.resources(build);
         } else if !build.run.is_empty() {
             self.section("Each phase is a shell script, which runs in a clean checkout.");
             self.line("[build]");
             self.optional("image", &build.image);
             let export = format!("export XDG_CACHE_HOME=$PWD/{cache}");
             self.script(Some(&export), &build.folder, &build.run);
-            self.network(build);
+            self.resources(build);
             self.table("env", &build.env);
         }
 
@@ -163,17 +166,23 @@ impl File<'_> {
         if !build.context.is_empty() {
             self.text(&format!("{prefix}context"), &build.context);
         }
-        self.optional(&format!("{prefix}target"), &build.target);
+        if let Some(target) = &build.target {
+            let remark = if build.is_misnamed { "  # fit for production" } else { "" };
+            self.line(format!("{prefix}target = {}{remark}", string(target)));
+        }
         self.table(&format!("{prefix}args"), &build.args);
     }
 
-    fn network(&mut self, build: &Build) {
+    fn resources(&mut self, build: &Build) {
         if build.hosts.is_empty() {
             self.text("network", "packages");
         } else {
             self.list("network", &[&["packages".to_owned()], &build.hosts[..]].concat());
         }
         self.list("secrets", &build.secrets);
+        if build.is_large {
+            LARGE_BUILD.iter().for_each(|(name, limit)| self.text(name, limit));
+        }
     }
 
     fn service(&mut self, service: &Service) {

@@ -96,7 +96,7 @@ pub(crate) fn launch_advice(draft: &Draft, hazards: &[Hazard]) -> String {
         )),
         (public, _) if public.contains(&"web") => {}
         (public, _) => limits.push(format!(
-            "with --domain, add `--publish SERVICE` to say which of {} gets it",
+            "{} are all public; if you add --domain, say with `--publish SERVICE` which gets it",
             public.join(", ")
         )),
     }

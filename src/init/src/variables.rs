@@ -33,6 +33,12 @@ const REQUIRES: &str = concat!(
 /// Secrets that protect the application's own data, so that it cannot do without them.
 const PROTECTS: &str =
     "ENCRYPT|SALT|PEPPER|SIGNING|MASTER|ADMIN|(DB|DATABASE|SQL|POSTGRES|REDIS).*PASS";
+/// Values with which an example stands in for an account that only the user has.
+const MADE_UP: &str = r"(?i)\A(mock|fake|dummy|placeholder)[_-]|\Ayour[_-][\w-]*\z|x{6}";
+/// The documents that tell people how to set up the project.
+const GUIDES: &str = r"\A[^/]+\.md\z";
+/// Those of them that are for its developers.
+const FOR_DEVELOPERS: &str = "(?i)CONTRIB|CHANGE|DEVELOP|RELEAS|AGENTS|CLAUDE|TEST";
 /// Variables that Groundswell, a shell or another platform sets, or that configure Docker itself.
 const NOT_OURS: &str =
     "^(PORT|HOME|PATH|USER|PWD|CI|DYNO|HOSTNAME|(SWELL|COMPOSE|DOCKER|HEROKU|BUNDLE)_.*)$";
@@ -148,7 +154,12 @@ pub fn for_production(name: &str, value: &str) -> Option<&'static str> {
 
 /// Gives `service` a variable of an example, unless it describes the developer's machine.
 pub fn assign_example(draft: &mut Draft, service: &mut Service, name: &str, value: &str) {
-    if !matches(NOT_OURS, name) || name == "PORT" && service.ports.is_empty() {
+    if matches(NOT_OURS, name) && !(name == "PORT" && service.ports.is_empty()) {
+        return;
+    }
+    if matches(MADE_UP, value) && !has_secrets(value) && is_name(name) {
+        service.set_secret(name, draft.secrets.add_variable(name, ""));
+    } else {
         assign(draft, service, name, value);
     }
 }
@@ -272,6 +283,22 @@ pub fn complete(draft: &mut Draft, service: &mut Service, code: &str, given: &BT
             draft.unset.insert(name);
         } else {
             leave_unset(draft, service, &name);
+        }
+    }
+}
+
+/// Names the secrets that the project's guides tell people to export. A library may read them, so
+/// that the project's own code does not show them.
+pub fn check_guides(project: &Project<'_>, draft: &mut Draft) {
+    for guide in project.find(GUIDES).into_iter().filter(|it| !matches(FOR_DEVELOPERS, it)) {
+        let exported = captures(r"^ *export ([A-Z][A-Z0-9_]{2,63})=", &project.read(guide));
+        let mut names = BTreeSet::from_iter(exported);
+        names.retain(|it| is_secret_name(it) && !draft.programs().any(|own| own.has_variable(it)));
+        if !names.is_empty() {
+            let names = Vec::from_iter(names).join(", ");
+            draft.check(format!(
+                "{guide} asks for {names}, which nothing sets: use `swell launch --env-file`"
+            ));
         }
     }
 }

@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::compose::{self, Loan};
+use super::{
+    compose::{self, Loan},
+    downloads, workload,
+};
 use crate::{
     address, data,
     declared::{Declared, Setting},
@@ -106,7 +109,12 @@ impl<'v> App<'v> {
 
     /// Appends a line to the build's script.
     pub fn run(&mut self, line: impl Into<String>) {
-        self.draft.build.run.push(line.into());
+        let line = line.into();
+        if self.draft.build.run.is_empty() {
+            downloads::allow_dependencies(&mut self.draft, &self.project);
+        }
+        workload::raise_limits(&mut self.draft, &self.project, &line);
+        self.draft.build.run.push(line);
     }
 
     /// Appends a line to the script of the package phase.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swell_dockerfile::{Dockerfile, Options, Summary};
 
-use super::{Miss, Outcome, apply_habits, downloads, litefs};
+use super::{Miss, Outcome, apply_habits, downloads, forwarded, litefs, workload};
 use crate::{
     data,
     declared::Declared,
@@ -49,6 +49,8 @@ const SERVES: &str = concat!(
 const FOR_PRODUCTION: [&str; 6] = ["production", "prod", "final", "release", "runner", "runtime"];
 /// The same for development.
 const FOR_DEVELOPMENT: &str = "^(dev|test|debug)";
+/// Commands that start a server directly, so that no script can hide one for development.
+const PLAIN_SERVER: &str = r"\A(node [\w./-]+\.[cm]?js|java -jar [\w./-]+)\z";
 /// A variable that makes a program connect with IPv6 only.
 const FOR_IPV6: &str = r"(?i)\A(\w*IPV6\w*=(true|1|yes|on)|ERL_\w+=-proto_dist inet6_tcp)\z";
 /// The image of a language whose tag has no version, so that it changes with each release.
@@ -199,12 +201,19 @@ fn built_elsewhere(context: &Project<'_>, text: &str) -> Option<String> {
     captures(copied, text).into_iter().find(is_missing)
 }
 
+fn summarize(file: &Dockerfile, build: &ImageBuild) -> Summary {
+    let args = build.args.clone();
+    file.summary(&Options { target: build.target.clone(), args, ..Options::default() })
+}
+
 /// What a Dockerfile says about its image.
 #[derive(Clone)]
 pub struct Image {
     pub build: ImageBuild,
     pub summary: Summary,
     pub text: String,
+    /// The command that forwards calls to an API, as the stage for development did.
+    forwarder: Vec<String>,
 }
 
 impl Image {
@@ -214,7 +223,7 @@ impl Image {
     /// Why the file cannot be used.
     pub fn read(
         project: &Project<'_>,
-        mut build: ImageBuild,
+        build: ImageBuild,
         draft: &mut Draft,
     ) -> Result<Self, String> {
         let root = Project::new(project.view, "");
@@ -226,46 +235,60 @@ impl Image {
         if let Some(source) = built_elsewhere(&Project::new(project.view, &build.context), &text) {
             return Err(format!("{}: it copies {source}, which is not in git", build.path));
         }
-        let summarize = |build: &ImageBuild| {
-            let args = build.args.clone();
-            file.summary(&Options { target: build.target.clone(), args, ..Options::default() })
-        };
+        let summary = summarize(&file, &build);
+        let mut image = Self { build, summary, text, forwarder: Vec::new() };
+        image.leave_development(&Project::new(project.view, &image.build.context), &file, draft);
+        Ok(image)
+    }
 
-        let mut summary = summarize(&build);
-        let stage = build.target.as_ref().or(summary.stages.last()).cloned().unwrap_or_default();
-        if matches(FOR_DEVELOPMENT, &stage) {
-            let has = |name: &&str| summary.stages.iter().any(|stage| stage == name);
-            let named = FOR_PRODUCTION.into_iter().find(has);
-            // A server for development may forward the calls to an API, which no other stage does.
-            let context = Project::new(project.view, &build.context);
-            let settings = context.code(r"^(package\.json|vite\.config\.\w+|src/setupProxy\.js)$");
-            let forwards = matches(r#"\bproxy"?:|ProxyMiddleware|http-proxy"#, &settings);
-            let last = summary.stages.last().filter(|it| !matches(FOR_DEVELOPMENT, it));
-            if named.is_some() || last.is_some() && !forwards {
-                let better = named.map_or("the last stage".to_owned(), |name| format!("`{name}`"));
-                draft.check(format!("build.target is {better}, in place of the stage `{stage}`"));
-                build.target = named.map(str::to_owned);
-                summary = summarize(&build);
-            } else {
-                let lack = match last {
-                    Some(_) => {
-                        "the last stage would not forward calls to the API, as this one does"
-                    }
-                    None => "the file has none for production",
-                };
-                draft.check(format!(
-                    "{}: the stage `{stage}` seems to be for development, but {lack}",
-                    build.path
-                ));
-            }
+    /// Replaces a stage for development by one for production, if the file has one.
+    fn leave_development(&mut self, context: &Project<'_>, file: &Dockerfile, draft: &mut Draft) {
+        let stages = &self.summary.stages;
+        let stage = self.build.target.as_ref().or(stages.last()).cloned().unwrap_or_default();
+        if !matches(FOR_DEVELOPMENT, &stage) {
+            return;
         }
-        Ok(Self { build, summary, text })
+        let named = FOR_PRODUCTION.into_iter().find(|name| stages.iter().any(|it| it == name));
+        let has_later = stages.last().is_some_and(|it| !matches(FOR_DEVELOPMENT, it));
+        if named.is_none() && has_later {
+            self.forwarder = forwarded::command(context, &self.text).unwrap_or_default();
+        }
+
+        let path = self.build.path.clone();
+        let doubt = format!("{path}: the stage `{stage}` seems to be for development, but");
+        let is_complete = has_later && (!self.forwarder.is_empty() || !forwarded::exist(context));
+        if named.is_some() || is_complete {
+            let better = named.map_or("the last stage".to_owned(), |name| format!("`{name}`"));
+            draft.check(format!("build.target is {better}, in place of the stage `{stage}`"));
+            self.build.target = named.map(str::to_owned);
+            self.summary = summarize(file, &self.build);
+        } else if has_later {
+            draft.check(format!("{doubt} the last stage would not forward calls to the API"));
+        } else if self.starts_plain_server() {
+            self.build.is_misnamed = true;
+            draft.check(format!("{doubt} it only runs `{}`", self.command_line()));
+        } else {
+            draft.check(format!("{doubt} the file has none for production"));
+        }
+    }
+
+    /// Whether neither the command nor a variable can start a debugger or reload the code.
+    fn starts_plain_server(&self) -> bool {
+        let is_doubtful = |(name, value): &(String, String)| {
+            matches("OPT|DEBUG", name) || variables::for_production(name, value).is_some()
+        };
+        matches(PLAIN_SERVER, &self.command_line())
+            && !self.summary.config.env.iter().any(is_doubtful)
     }
 
     /// Gives the build its secrets and hosts, and tells the user what may go wrong with this image.
     pub fn install(&self, project: &Project<'_>, draft: &mut Draft) {
         let context = Project::new(project.view, &self.build.context);
         downloads::allow(draft, &context, &self.text);
+        workload::raise_limits(draft, &context, &self.text);
+        if !self.forwarder.is_empty() {
+            draft.check(format!("{}: nginx forwards what setupProxy.js did", self.build.path));
+        }
         if let Some(refusal) = &self.summary.refusal {
             draft.check(format!("THE BUILD WILL FAIL: {}: {refusal}", self.build.path));
         }
@@ -302,8 +325,11 @@ impl Image {
         }
     }
 
-    /// Gives `service` the image's volumes and the path of its health check.
+    /// Gives `service` the image's volumes, the path of its health check, and its forwarding.
     pub fn describe(&self, service: &mut Service) {
+        if service.command_line().is_empty() {
+            service.command.clone_from(&self.forwarder);
+        }
         for volume in &self.summary.config.volumes {
             data::keep_volume(service, volume);
         }

@@ -1,4 +1,4 @@
-//! Finds the hosts from which a Dockerfile downloads. A build reaches only those that it lists.
+//! Finds the hosts from which a build downloads. It reaches only those that it lists.
 
 use crate::{
     draft::Draft,
@@ -16,6 +16,16 @@ const GITHUB: [&str; 5] = [
     "raw.githubusercontent.com",
     "release-assets.githubusercontent.com",
 ];
+/// The files that say where dependencies come from.
+const SOURCES: &str = concat!(
+    r"^(package-lock\.json|yarn\.lock|pnpm-lock\.yaml|(Gemfile|uv|poetry|mix|Cargo)\.lock|",
+    r"mix\.exs|requirements[\w/.-]*\.txt)$",
+);
+/// A dependency that comes from GitHub. Elixir's Tailwind fetches its program there.
+const FROM_GITHUB: &str = concat!(
+    r#"codeload\.github\.com|git\+\w+://(git@)?github\.com|\{:tailwind,|"#,
+    r#"(remote:|git =|url =|:git,) "?https://github\.com/"#,
+);
 /// The instructions whose URLs no build requests. An argument counts if it names an archive.
 const NO_DOWNLOAD: &str = r"(?i)\A\s*(LABEL|MAINTAINER|ENV|ARG|CMD|ENTRYPOINT|HEALTHCHECK)\s";
 
@@ -43,6 +53,18 @@ pub fn allow(draft: &mut Draft, context: &Project<'_>, text: &str) {
         hosts.push("binaries.prisma.sh".to_owned());
     }
 
+    add(draft, hosts);
+    allow_dependencies(draft, context);
+}
+
+/// Lets the build fetch those dependencies of `project` that are in no registry.
+pub fn allow_dependencies(draft: &mut Draft, project: &Project<'_>) {
+    if project.find(SOURCES).iter().any(|path| matches(FROM_GITHUB, &project.read(path))) {
+        add(draft, GITHUB.map(str::to_owned).into());
+    }
+}
+
+fn add(draft: &mut Draft, hosts: Vec<String>) {
     for host in hosts {
         if !draft.build.hosts.contains(&host) && draft.build.hosts.len() < HOSTS_MAX {
             draft.build.hosts.push(host);

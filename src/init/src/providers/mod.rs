@@ -5,6 +5,7 @@ mod app;
 mod compose;
 mod dockerfile;
 mod downloads;
+mod forwarded;
 mod go;
 mod java;
 mod litefs;
@@ -15,11 +16,12 @@ mod python;
 mod ruby;
 mod rust;
 mod static_site;
+mod workload;
 
 use self::{app::App, compose::hide_all};
 use crate::{
     address, address_rules::ServerFiles, draft::Draft, formats::Malformed, known_images,
-    project::Project, text::matches,
+    project::Project, text::matches, variables,
 };
 
 /// Why a provider made no draft.
@@ -122,6 +124,8 @@ pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, Miss>
     }
     misses.into_iter().for_each(|why| draft.skip(why));
     report_unused_files(project, name, &mut draft);
+    workload::check_submodules(project, &mut draft);
+    variables::check_guides(project, &mut draft);
     address::follow_domain(&mut draft);
     known_images::set_addresses(&mut draft);
     Ok(draft)

@@ -182,6 +182,32 @@ fn web_server_that_loses_its_configuration_is_internal() {
 }
 
 #[test]
+fn service_that_loses_a_file_of_passwords_is_internal() {
+    let with =
+        |mount: &str, more: &str| alone(&format!("ports: [8000], volumes: ['{mount}']")) + more;
+    let closed = [
+        with("./logins.txt:/app/logins.txt", ""),
+        with("./door:/app/door", "-- door (ignored)\nann:hash"),
+        with("./auth:/auth", ""),
+        with("/etc/shop/passwd:/app/list", ""),
+        with("./set:/set", "-- set/colors\n-- set/.htpasswd (ignored)\nann:hash"),
+    ];
+    for files in closed {
+        assert!(!is_public(&files), "{files}");
+        let mounted = files.replace("build: ., ", "image: node, ");
+        assert!(!is_public(&mounted), "{mounted}");
+    }
+    for mount in ["./data:/data", "./authors:/authors", "/etc/localtime:/etc/localtime:ro"] {
+        assert!(is_public(&with(mount, "")), "{mount}");
+    }
+    assert!(is_public(&with("./passwd:/app/passwd", "-- passwd\nann:hash")));
+
+    let proxied = behind_nginx(&format!("server {{ {FORWARD} location /a {{ deny all; }} }}"));
+    let proxied = proxied.replace("build: ., ", "build: ., volumes: ['./passwd:/passwd']");
+    assert!(public_names(&format!("{DOCKERFILE}\n{proxied}")).is_empty());
+}
+
+#[test]
 fn provider_that_takes_over_publishes_no_more_than_compose() {
     let project = |keys: &str| {
         format!(

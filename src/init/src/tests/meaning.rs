@@ -196,11 +196,16 @@ fn volume_from_which_a_proxy_serves_assets_of_django_is_filled() {
 }
 
 #[test]
-fn user_of_a_database_that_nothing_creates_is_named() {
+fn user_of_a_database_that_nothing_creates_is_created_or_named() {
     let files = compose(
         "  app: { image: a, ports: [80], environment: ['STORE=postgres://sync:a@db/shop'] }\n  \
          db: { image: 'postgres:17', environment: [POSTGRES_USER=shop] }",
     );
-    assert_has(&files, &["NOTHING CREATES THE USER sync in db"]);
-    assert_lacks(&files.replace("sync", "shop"), "NOTHING CREATES");
+    let creates = r#"CREATE USER "sync" PASSWORD"#;
+    assert_has(&files, &[creates, "creates the user sync", "SECRET_STORE_PASSWORD=$(openssl"]);
+    assert_eq!(service(&parsed(&files), "db").secrets["PASSWORD_OF_SYNC"].name(), "store_password");
+    for other in [files.replace("postgres:17", "mysql:8"), files.replace("db/shop", "db/other")] {
+        assert_has(&other, &["NOTHING CREATES THE USER sync in db"]);
+    }
+    assert_lacks(&files.replace("sync", "shop"), "CREATE");
 }

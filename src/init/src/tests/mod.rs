@@ -4,6 +4,7 @@ mod accounting;
 mod containers;
 mod declarations;
 mod exposure;
+mod foresight;
 mod habits;
 mod hazards;
 mod languages;

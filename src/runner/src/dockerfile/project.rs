@@ -52,12 +52,19 @@ impl Run {
         };
         let dockerfile = path.clone();
         let has_history = file.build.history;
+        let pipeline_file = self.job.file.clone();
         let workspace = self.folder.workspace();
         let read = self.work_on_files(limits, move |_| {
             let checkout = FileTree::open(&workspace)?;
             Ok((
                 read_text(&checkout, &dockerfile)?,
-                open_context(&checkout, &dockerfile, &settings.context, has_history)?,
+                open_context(
+                    &checkout,
+                    &dockerfile,
+                    &settings.context,
+                    has_history,
+                    &pipeline_file,
+                )?,
             ))
         });
 
@@ -141,6 +148,7 @@ fn open_context(
     dockerfile: &str,
     context: &str,
     has_history: bool,
+    pipeline_file: &str,
 ) -> io::Result<Option<SourceTree>> {
     let directory = checkout.resolve(Path::new(context))?;
     if !checkout.node(&directory)?.is_some_and(|node| node.is_directory()) {
@@ -155,11 +163,14 @@ fn open_context(
             break;
         }
     }
-    // Git's files differ from one checkout to the next, so no two images would be equal.
-    if !has_history {
-        ignore = ignore.without_git();
+    let tree = checkout.subtree(&directory)?;
+    if has_history {
+        return Ok(Some(SourceTree::context(tree, ignore)));
     }
-    Ok(Some(SourceTree::context(checkout.subtree(&directory)?, ignore)))
+    // Git's files differ from one checkout to the next, so no two images would be equal. And a web
+    // server would offer the pipeline file among those of the site.
+    let withheld = Path::new(pipeline_file).strip_prefix(&directory).ok().map(Path::to_owned);
+    Ok(Some(SourceTree::context(tree, ignore.without_git()).withhold(withheld)))
 }
 
 /// Reads the regular file at `path`, or one byte more than a Dockerfile may have.

@@ -24,6 +24,8 @@ pub(super) struct SourceTree {
     tree: FileTree,
     /// What the context lacks. An image has no such list.
     ignore: Option<Arc<Ignore>>,
+    /// A file that a COPY takes only if it names it.
+    withheld: Option<PathBuf>,
 }
 
 /// A file, or a directory with its contents.
@@ -68,11 +70,16 @@ impl Verdict {
 
 impl SourceTree {
     pub fn context(tree: FileTree, ignore: Ignore) -> Self {
-        Self { tree, ignore: Some(Arc::new(ignore)) }
+        Self { tree, ignore: Some(Arc::new(ignore)), withheld: None }
     }
 
     pub fn image(tree: FileTree) -> Self {
-        Self { tree, ignore: None }
+        Self { tree, ignore: None, withheld: None }
+    }
+
+    /// Keeps the file at `path` out of every COPY that does not name it.
+    pub fn withhold(self, path: Option<PathBuf>) -> Self {
+        Self { withheld: path, ..self }
     }
 
     /// The sources of a COPY or ADD, without its heredocs.
@@ -86,11 +93,16 @@ impl SourceTree {
                 continue;
             }
             for path in self.expand(source, bounds)? {
-                if has_wildcard(source) && self.is_wholly_ignored(&path, bounds)? {
+                let (real, _) = self.follow(&path)?.unzip();
+                let withheld = self.withheld.as_ref().zip(real);
+                let withheld = withheld.and_then(|(file, real)| file.strip_prefix(real).ok());
+                let is_withheld = withheld == Some(Path::new(""));
+                if has_wildcard(source) && (is_withheld || self.is_wholly_ignored(&path, bounds)?) {
                     continue;
                 }
                 let verdict = |path: &Path, node: &Node| Verdict::of(&exclude, path, node);
-                let one = self.pick_where(&path, verdict, bounds)?;
+                let mut one = self.pick_where(&path, verdict, bounds)?;
+                one.below.retain(|(path, _)| Some(path.as_path()) != withheld);
                 if one.top.is_directory() || verdict(&one.name, &one.top) == Verdict::Take {
                     picked.push(one);
                 }

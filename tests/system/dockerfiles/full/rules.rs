@@ -78,6 +78,18 @@ fn large_owner_fails_a_chown_with_the_limit_and_is_left_out_of_an_archive_with_a
 }
 
 #[test]
+fn pipeline_file_is_copied_only_by_its_name() {
+    let (_servers, shop) = start();
+    let dockerfile = "FROM base
+        COPY . /all/
+        COPY * /each/
+        COPY swell.toml /named/
+        RUN test -e /all/Dockerfile -a -e /each/Dockerfile -a -e /named/swell.toml
+        RUN test ! -e /all/swell.toml -a ! -e /each/swell.toml";
+    shop.steps(&shop.push("Dockerfile", dockerfile));
+}
+
+#[test]
 fn image_gets_its_own_commit_also_for_an_equal_tree_and_git_only_with_history() {
     let (_servers, shop) = start();
     let push_again = |shop: &Project| {

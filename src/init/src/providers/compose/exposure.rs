@@ -49,7 +49,11 @@ impl Layout<'_> {
         if !port.is_some_and(|port| self.open_ports(entry).contains(&port)) {
             return Some(self.why_closed(entry));
         }
-        let why = if mounts::loses_configuration(self.project, entry) {
+        let mut reached = self.entries.iter().filter(|it| self.reaches(entry, it));
+        let why = if let Some(path) = reached.find_map(|it| mounts::lost_guard(self.project, it)) {
+            let why = format!("{path} is not in git, and may have protected it");
+            return Some(Hidden::Guarded(why));
+        } else if mounts::loses_configuration(self.project, entry) {
             "its configuration is not in git, and may have protected it"
         } else if let Some(doubt) = proxies::address_doubt(self.project, entry) {
             return Some(Hidden::Guarded(doubt));
@@ -65,10 +69,7 @@ impl Layout<'_> {
     /// Why `entry` must be internal although its port was open: `local` sets something that may
     /// guard it, or a service behind it. `asks` says that the user is asked for lost secrets.
     pub fn unguarded(&self, entry: &Entry<'_>, local: Layout<'_>, asks: bool) -> Option<Hidden> {
-        let is_reached = |it: &&Entry<'_>| {
-            it.name == entry.name || self.proxies.kept_in_front_of(it) == Some(entry.name)
-        };
-        let reached = self.entries.iter().filter(is_reached);
+        let reached = self.entries.iter().filter(|it| self.reaches(entry, it));
         let names = Vec::from_iter(reached.flat_map(|it| local.differences(it).guards(asks)));
         if names.is_empty() {
             return proxies::address_doubt(local.project, local.twin_of(entry)?)
@@ -82,6 +83,11 @@ impl Layout<'_> {
     pub fn differences(&self, other: &Entry<'_>) -> Differences {
         let compare = |own| Differences::of(other, own, self.has_own_variables);
         self.twin_of(other).map(compare).unwrap_or_default()
+    }
+
+    /// Whether requests to `entry` get to `other`.
+    fn reaches(&self, entry: &Entry<'_>, other: &Entry<'_>) -> bool {
+        other.name == entry.name || self.proxies.kept_in_front_of(other) == Some(entry.name)
     }
 
     fn twin_of(&self, other: &Entry<'_>) -> Option<&Entry<'_>> {
@@ -115,7 +121,10 @@ impl Layout<'_> {
 }
 
 /// Whether none of the `applications` was public, or one took requests only from some callers.
-pub fn are_guarded(applications: &[Entry<'_>]) -> bool {
+pub fn are_guarded(project: &Project<'_>, applications: &[Entry<'_>]) -> bool {
+    if applications.iter().any(|entry| mounts::lost_guard(project, entry).is_some()) {
+        return true;
+    }
     let closed = applications.iter().filter(|it| it.tcp_ports(&[Reach::Public]).is_empty());
     let closed = Vec::from_iter(closed);
     let takes_requests = |entry: &&Entry<'_>| entry.has_route() || !entry.ports.is_empty();

@@ -14,7 +14,7 @@ use crate::{
     project::Project,
     providers::app::{App, MIGRATES},
     secrets::{Source, is_own_key},
-    stores::{Store, short_name},
+    stores::short_name,
     text::{captures, file_name, matches, name_from, shell},
 };
 
@@ -247,31 +247,6 @@ fn keep_files(app: &mut App<'_>, service: &mut Service) -> bool {
         service.instances = Some(1);
     }
     !service.data.is_empty()
-}
-
-/// Names the users with which services log in to a database, and which nothing creates.
-pub fn check_database_users(entries: &[Entry<'_>], draft: &mut Draft) {
-    for database in
-        entries.iter().filter(|it| it.image().is_some() && it.store().is_some_and(Store::is_sql))
-    {
-        if database.mounts().iter().any(|mount| mount.target.contains("initdb")) {
-            continue;
-        }
-        let name = database.name;
-        let known = captures(r"^\w*USER(?:NAME)?=(.*)", &database.environment_lines());
-        let url = format!(r"://(\w+)(?::[^@\s]*)?@{}[:/]", regex::escape(name));
-        let users = entries.iter().flat_map(|it| captures(&url, &it.environment_lines()));
-        for user in users {
-            if !known.contains(&user) && !["postgres", "root"].contains(&user.as_str()) {
-                draft.check(format!(
-                    "NOTHING CREATES THE USER {user} in {name}, unless the application does. A \
-                     service that cannot log in FAILS THE WHOLE ROLLOUT: before the first launch, \
-                     mount a script that creates the user in /docker-entrypoint-initdb.d, with \
-                     `files`; or remove that service, and what leads to it"
-                ));
-            }
-        }
-    }
 }
 
 /// Lets the user generate the passwords of accessories, unless the application has them built in.

@@ -21,6 +21,14 @@ use crate::{
     variables::ForProduction,
 };
 
+/// Variables with which a developer turns off a protection, as `NAME=VALUE`.
+const UNPROTECTS: &str = concat!(
+    r"(?i)\A(\w*_)?(RATE_?LIMIT\w*|THROTTL\w+|CSRF\w*|CAPTCHA\w*|SECURE_COOKIES?|COOKIES?_SECURE)",
+    r"=(false|no|off|0)\z",
+);
+/// Names whose meaning is the other way round.
+const NEGATES: &str = "DISABLE|SKIP|EXEMPT|BYPASS|IGNORE|(^|_)NO_";
+
 /// What the application takes from the file.
 #[derive(Default)]
 pub struct Loan {
@@ -108,6 +116,11 @@ fn convert(
         loan.take_migration(main, task);
     }
 
+    if !loan.application.env.is_empty() {
+        let names = Vec::from_iter(loan.application.env.keys().cloned()).join(", ");
+        let origin = choice.origin();
+        own.check(format!("these variables are from {origin}, which is for development: {names}"));
+    }
     own.services.push(loan.application.clone());
     habits::generate_passwords(own);
     development::review(own);
@@ -157,8 +170,16 @@ fn variables_of(converter: &Converter<'_>, entry: &Entry<'_>, own: &mut Draft) -
     converter.convert_task(own, entry, &mut service);
     let is_tool_host =
         |host: &str| converter.entries.iter().any(|it| it.name == host && is_tool(it));
+    let of_tools = service.env.iter().filter(|(_, value)| is_tool_host(value));
+    let stems = of_tools.filter_map(|(name, _)| Some(name.rsplit_once('_')?.0));
+    let ports_of_tools = Vec::from_iter(stems.map(|stem| format!("{stem}_PORT")));
     let is_for_development = |name: &String, value: &mut String| {
-        name == "PORT" || is_tool_host(value) || development::is_risky(&format!("{name}={value}"))
+        let line = format!("{name}={value}");
+        name == "PORT"
+            || is_tool_host(value)
+            || ports_of_tools.contains(name)
+            || development::is_risky(&line)
+            || matches(UNPROTECTS, &line) && !matches(NEGATES, name)
     };
     for (name, _) in service.env.extract_if(.., is_for_development) {
         own.skip(format!("{}: {name} is for development", entry.name));

@@ -19,6 +19,7 @@ mod manual;
 mod mounts;
 mod ports;
 mod proxies;
+mod users;
 
 use std::collections::BTreeSet;
 
@@ -42,13 +43,15 @@ use crate::{
     project::Project,
     providers::app::MIGRATES,
     secrets::replace_markers,
-    text::matches,
+    text::{matches, name_from},
     variables::ForProduction,
 };
 
 /// The names that Compose files have.
 pub const FILES: &str =
     r"^((\.?[dD]ocker|deploy)/([\w-]+/)?)?(docker-)?compose([.-][\w.-]+)?\.ya?ml$";
+/// The addresses from which gateways and agents usually connect.
+const PRIVATE_ADDRESSES: &str = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16";
 /// Maximum number of services that are read.
 const SERVICES_MAX: usize = 48;
 /// Maximum length of a service's name, which becomes part of patterns, in bytes.
@@ -67,11 +70,12 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     let mut entries = read_entries(&choice.project, &model, &mut draft);
     if entries.iter().all(|it| it.store().is_some() || is_tool(it) || runs_mounted_source(it)) {
         let why = "it runs only databases, tools, or source code that is mounted";
-        return Err(give_way(&model, format!("{origin}: {why}")));
+        return Err(give_way(&choice.project, &model, format!("{origin}: {why}")));
     }
     builds::prefer_own_code(project, &mut entries, &mut draft);
     let yields = development::why_it_yields(project, &choice, &entries);
-    draft.yields = yields.map(|why| format!("{origin}, apart from its accessories: {why}"));
+    draft.yields =
+        yields.map(|why| format!("{origin}, apart from accessories and variables: {why}"));
     remove_helpers(&choice.project, &mut entries, &mut draft);
     let proxies = Proxies::take(&choice.project, &mut entries);
     proxies.report(&mut draft, &model.content, &entries);
@@ -86,7 +90,11 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     };
     with_local_layout(&choice, |local| converter.add_services(&mut draft, main, local));
     if draft.services.is_empty() {
-        return Err(give_way(&model, format!("{origin}: none of its services keeps running")));
+        return Err(give_way(
+            &choice.project,
+            &model,
+            format!("{origin}: none of its services keeps running"),
+        ));
     }
     converter.add_tasks(&mut draft);
     converter.add_declared(project, &mut draft, main);
@@ -94,23 +102,23 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     builds::install(project, &entries, &mut draft);
     converter.mark_order_and_instances(&draft);
     habits::add_suggested_address(&choice.project, &entries, &mut draft, main);
-    habits::check_database_users(&entries, &mut draft);
+    users::create_missing(&entries, &mut draft);
     habits::generate_passwords(&mut draft);
     development::review(&mut draft);
     known_images::check(&mut draft);
     report_gaps(&model, &missing, &mut draft);
-    report_suggestions(&choice, &mut draft);
+    follow_suggestions(&choice, &mut draft, main);
     report_unmarked(&model.content, &mut draft);
     name_secrets_in_notes(&mut draft);
     Ok(draft)
 }
 
 /// Leaves the project to the next provider, and tells it if the application was not public.
-fn give_way(model: &Model, why: String) -> Miss {
+fn give_way(project: &Project<'_>, model: &Model, why: String) -> Miss {
     let entry = |(name, _)| Entry::new(&model.content, name, None);
     let is_application = |entry: &Entry<'_>| entry.store().is_none() && !is_tool(entry);
     let applications = model.content["services"].entries().map(entry).filter(is_application);
-    if exposure::are_guarded(&Vec::from_iter(applications)) {
+    if exposure::are_guarded(project, &Vec::from_iter(applications)) {
         Miss::Guarded(why)
     } else {
         Miss::Unusable(why)
@@ -146,10 +154,20 @@ fn report_gaps(model: &Model, missing: &BTreeSet<String>, draft: &mut Draft) {
     }
 }
 
-/// Names the variables that the template of an override file suggests in its comments.
-fn report_suggestions(choice: &Choice<'_>, draft: &mut Draft) {
+/// Names the variables that the template of an override file suggests in its comments, and sets
+/// the one that lists load balancers. An application that has it refuses the probes and requests of
+/// any other. A list of trusted proxies is left alone, because those may also name the user.
+fn follow_suggestions(choice: &Choice<'_>, draft: &mut Draft, main: &str) {
     let mut names = choice.suggested_variables();
     draft.unset.extend(names.iter().cloned());
+    let service = draft.services.iter_mut().find(|it| it.name == name_from(main));
+    if let Some(name) = names.iter().find(|name| matches(r"LOAD_?BALANCER_IPS\z", name))
+        && let Some(service) = service.filter(|it| !it.has_variable(name))
+    {
+        service.set(name, PRIVATE_ADDRESSES);
+        return draft
+            .check(format!("{name} has all private addresses: it must cover the gateways"));
+    }
     names.retain(|name| matches("TRUST|PROX(Y|IES)|LOADBALANCER", name));
     if !names.is_empty() {
         let names = names.join(", ");

@@ -23,6 +23,10 @@ const SYSTEM: &str = "^/(etc|dev|sys|proc|run|var/run|lib|usr/(src|bin|lib))(/|$
 /// Paths that may hold rules about who gets an answer.
 const CONFIGURES: &str =
     r"conf|Caddyfile|\.ht|\.(ya?ml|toml|json|ini|cfg|env|xml|py|php|properties)$";
+/// The names of files and directories that may say who can log in.
+const GUARDS: &str = r"(?i)passw|(\b|_)(auth|users|secrets?|credentials?|tokens?|acls?)(\b|_)";
+/// The usual names of such a file in a directory of other settings.
+const PASSWORD_FILES: [&str; 5] = [".htpasswd", "htpasswd", "passwd", "passwords", "password.txt"];
 /// Paths that hold certificates, which the gateway now has.
 const CERTIFICATES: &str = r"/(letsencrypt|certbot|ssl|certs?|tls)(/|$)|\.(pem|crt|key)$";
 
@@ -59,7 +63,7 @@ fn kind_of(project: &Project<'_>, entry: &Entry<'_>, mount: &Mount<'_>) -> Kind 
         {
             Kind::Lost
         }
-        None if matches(SYSTEM, source) => Kind::Lost,
+        None if matches(SYSTEM, source) || project.read_ignored(source).is_some() => Kind::Lost,
         None if is_web_server(entry) && target.starts_with("/etc/") => Kind::Lost,
         None => Kind::Data,
     }
@@ -123,6 +127,26 @@ pub fn loses_configuration(project: &Project<'_>, entry: &Entry<'_>) -> bool {
         configures && is_lost && !matches(CERTIFICATES, target)
     };
     entry.mounts().iter().any(is_lost) || entry.configs.iter().any(|(path, _)| !project.has(path))
+}
+
+/// The path of something that `entry` mounts, that git lacks, and that may have kept strangers out.
+/// Many programs ask for no password if the file with their passwords is missing.
+pub fn lost_guard(project: &Project<'_>, entry: &Entry<'_>) -> Option<String> {
+    let is_ignored = |path: &String| !project.has(path) && project.read_ignored(path).is_some();
+    let lost = |mount: &Mount<'_>| {
+        let Mount { source, target, .. } = *mount;
+        let is_named_so = [source, target].iter().any(|path| matches(GUARDS, file_name(path)));
+        let is_in_git = project.has(source) || !project.content_of(source).is_empty();
+        // Any other file may have such a purpose too, whatever it is called.
+        let is_unknown = kind_of(project, entry, mount) == Kind::Lost
+            && !matches(SYSTEM, source)
+            && !matches(CERTIFICATES, target);
+        if !is_in_git && (is_named_so || is_unknown) {
+            return Some(source.to_owned());
+        }
+        PASSWORD_FILES.iter().map(|name| format!("{source}/{name}")).find(is_ignored)
+    };
+    entry.mounts().iter().filter(|mount| mount.is_bind).find_map(lost)
 }
 
 /// Whether the directory `source` has a template, and beside it the real file, which git ignores.
