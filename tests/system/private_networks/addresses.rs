@@ -168,7 +168,7 @@ fn timeout_above_the_limit_of_a_gateway_is_reported_by_the_plan_and_by_the_deplo
     let rollout = site.ended_rollout("shop", 0);
     site.ok(&["env", "create", "staging"]);
 
-    let planned = site.ok(&["plan", "shop", "--env=staging"]);
+    let planned = String::from_utf8(site.swell(&["plan", "shop", "--env=staging"]).stdout).unwrap();
     let deployed = site.ok(&["status", rollout["id"].as_str().unwrap(), "--watch"]);
     let shown = site.ok(&["status", rollout["id"].as_str().unwrap()]);
     for said in [planned, deployed, shown] {

@@ -189,9 +189,9 @@ fn all_images_and_mounted_files_reach_a_new_target_after_a_restore_and_also_for_
     crate::backups::finish_despite_crashes(&site.servers, 1, &restore, &[]);
     site.wait_until("all is attached", |client| !swell(client, "status").contains("detached"));
 
-    // The new target can get nothing from the old one, so all comes from the backup.
-    site.servers.kill_machine("web-1");
+    // Nothing is placed on the new target until the old one is gone, so all comes from the backup.
     site.add_target("");
+    site.servers.kill_machine("web-1");
     wait_for_files(&site, 2);
     swell(&site, "rollback shop --why test --detach");
     wait_for_files(&site, 1);
