@@ -96,7 +96,8 @@ pub(crate) fn launch_advice(draft: &Draft, hazards: &[Hazard]) -> String {
         )),
         (public, _) if public.contains(&"web") => {}
         (public, _) => limits.push(format!(
-            "{} are all public; if you add --domain, say with `--publish SERVICE` which gets it",
+            "several services are public: only with --domain, add `--publish SERVICE` to say \
+             which of {} gets it",
             public.join(", ")
         )),
     }

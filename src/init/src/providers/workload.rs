@@ -10,9 +10,9 @@ use crate::{
 const SOURCES_MAX: usize = 400;
 /// Commands that bundle JavaScript.
 const BUNDLES: &str = r"\b(npm|pnpm|yarn|bun|ng|next|nuxt|vite|turbo|nx) [^&;\n]*\bbuild\b";
-/// The files that list the dependencies of a project's own code.
-const MANIFESTS: &str =
-    r"^(package\.json|requirements\.txt|Gemfile|composer\.json|go\.mod|Cargo\.toml|mix\.exs)$";
+/// An instruction that copies the project's own code or the list of its dependencies.
+const COPIES_CODE: &str =
+    r"^(COPY|ADD) (--ch\S+ +)*(\./? |(\./)?(src|app|requirements|package|Gemfile|go\.mod|Cargo))";
 /// Maximum number of submodules that are named.
 const SUBMODULES_MAX: usize = 8;
 
@@ -22,7 +22,7 @@ pub fn raise_limits(draft: &mut Draft, context: &Project<'_>, commands: &str) {
     let sources = || context.find(r"\.([jt]sx?|vue|svelte)$").len();
     let why = if matches(BUNDLES, &commands) && sources() > SOURCES_MAX {
         "it bundles a large front end"
-    } else if matches(r"\bgit clone\b", &commands) && context.find(MANIFESTS).is_empty() {
+    } else if matches(r"\bgit clone\b", &commands) && !matches(COPIES_CODE, &commands) {
         "it builds another repository, and may need further hosts in build.network"
     } else {
         return;

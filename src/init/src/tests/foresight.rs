@@ -70,7 +70,7 @@ fn submodule_that_is_not_checked_out_is_named() {
 }
 
 #[test]
-fn large_front_end_gets_higher_limits() {
+fn large_build_gets_higher_limits() {
     let sources = String::from_iter((0..500).map(|number| format!("\n-- src/{number}.tsx")));
     let image = SERVER.replace("EXPOSE", "RUN pnpm build\nEXPOSE");
     let script = "\n-- package.json\n{ \"scripts\": { \"build\": \"b\", \"start\": \"node a\" } }";
@@ -79,6 +79,10 @@ fn large_front_end_gets_higher_limits() {
         assert_lacks(project, "memory");
     }
     assert_lacks(&format!("{SERVER}{sources}"), "memory");
+
+    let clones = SERVER.replace("EXPOSE", "RUN git clone $SOURCE\nEXPOSE");
+    assert_lacks(&clones, "memory");
+    assert_has(&clones.replace("COPY . .", "COPY start.sh /"), &["builds another repository"]);
 }
 
 #[test]
@@ -139,7 +143,9 @@ module.exports = (app) => {
 
 #[test]
 fn build_reaches_the_dependencies_that_are_in_no_registry() {
-    let script = "\n-- package.json\n{ \"scripts\": { \"start\": \"node a\" } }";
+    let script = r#"
+-- package.json
+{ "scripts": { "start": "node a" }, "dependencies": { "b": "github:a/b" } }"#;
     for project in [SERVER, script] {
         let with = |line: &str| format!("{project}\n-- package-lock.json\n{{ {line} }}");
         assert_has(&with(r#""resolved": "git+ssh://git@github.com/a/b.git#1""#), &["codeload"]);
