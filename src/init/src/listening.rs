@@ -25,6 +25,8 @@ const HEALTH_ROUTE: &str = concat!(
 /// The default of `health.start_timeout`, which is also how long Docker's failing probes take to
 /// make a container unhealthy once its `start_period` has ended.
 const START_TIMEOUT_MS: u64 = 90_000;
+/// The time that a first start gets by default while it does not listen.
+const FIRST_START_MS: u64 = 300_000;
 /// Maximum of `health.start_timeout` and of `stop.timeout`.
 const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
@@ -124,6 +126,23 @@ pub fn http_port(ports: &[u16]) -> Option<u16> {
 pub fn start_timeout(period_ms: u64) -> Option<String> {
     let limit = period_ms.saturating_add(START_TIMEOUT_MS).min(TIMEOUT_MS_MAX);
     if period_ms > START_TIMEOUT_MS { timeout(limit) } else { None }
+}
+
+/// Gives `proxy` as much time to start as the service `behind` it, which answers its probes.
+pub fn wait_for(draft: &mut Draft, proxy: &str, behind: &str) {
+    const KEY: &str = "health.start_timeout";
+    let milliseconds = |service: &Service| {
+        let text = service.other.get(KEY)?.trim_matches('"');
+        let units = [("ms", 1), ("s", 1000), ("m", 60_000)];
+        units
+            .iter()
+            .find_map(|(unit, size)| Some(text.strip_suffix(unit)?.parse::<u64>().ok()? * size))
+    };
+    let both = draft.services.iter().filter(|it| it.name == proxy || it.name == behind);
+    let longest = both.filter_map(milliseconds).fold(FIRST_START_MS, u64::max);
+    if let Some(service) = draft.services.iter_mut().find(|it| it.name == proxy) {
+        service.other.extend(timeout(longest).map(|limit| (KEY, limit)));
+    }
 }
 
 /// A timeout of a pipeline file. None if the file allows none of this length.

@@ -152,3 +152,19 @@ fn build_reaches_the_dependencies_that_are_in_no_registry() {
         assert_lacks(&with(r#""url": "https://github.com/sponsors/a""#), "codeload");
     }
 }
+
+#[test]
+fn kept_proxy_has_as_long_to_start_as_the_service_behind_it() {
+    let files = "
+-- compose.yaml
+services:
+  web: { image: a, expose: [8000], healthcheck: { start_period: 10s } }
+  front: { image: nginx, ports: [80], volumes: ['./a.conf:/etc/nginx/conf.d/a.conf'] }
+-- a.conf
+server { location / { proxy_pass http://web:8000; } location /a { deny all; } }";
+    for (period, limit) in [("10s", "5m"), ("5m", "390s")] {
+        let shown = shown(&files.replace("10s", period));
+        let (_, front) = shown.split_once("[service.front]").unwrap();
+        assert!(front.contains(&format!("health.start_timeout = \"{limit}\"")), "{shown}");
+    }
+}

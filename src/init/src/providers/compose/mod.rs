@@ -28,7 +28,7 @@ use self::{
     convert::Converter,
     development::{is_tool, runs_mounted_source},
     entry::{Entry, Reach},
-    exposure::Layout,
+    exposure::{Hidden, Layout},
     proxies::Proxies,
 };
 pub use self::{
@@ -363,6 +363,11 @@ impl Converter<'_> {
             draft.services.push(service);
         }
         exposure::report(draft, &hidden);
+        for (name, why) in &hidden {
+            if let Hidden::Behind(proxy) = why {
+                listening::wait_for(draft, &name_from(proxy), name);
+            }
+        }
     }
 
     fn add_tasks(&self, draft: &mut Draft) {
