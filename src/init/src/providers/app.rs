@@ -3,10 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
-    compose::{self, Loan},
-    downloads, workload,
-};
+use super::compose::{self, Loan};
 use crate::{
     address, data,
     declared::{Declared, Setting},
@@ -109,12 +106,7 @@ impl<'v> App<'v> {
 
     /// Appends a line to the build's script.
     pub fn run(&mut self, line: impl Into<String>) {
-        let line = line.into();
-        if self.draft.build.run.is_empty() {
-            downloads::allow_dependencies(&mut self.draft, &self.project);
-        }
-        workload::raise_limits(&mut self.draft, &self.project, &line);
-        self.draft.build.run.push(line);
+        self.draft.build.run.push(line.into());
     }
 
     /// Appends a line to the script of the package phase.

@@ -124,6 +124,12 @@ pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, Miss>
     }
     misses.into_iter().for_each(|why| draft.skip(why));
     report_unused_files(project, name, &mut draft);
+    if !draft.build.run.is_empty() {
+        let folder = Project::new(project.view, &draft.build.folder);
+        let script = draft.build.run.join("\n");
+        downloads::allow_dependencies(&mut draft, &folder);
+        workload::raise_limits(&mut draft, &folder, &script);
+    }
     workload::check_submodules(project, &mut draft);
     variables::check_guides(project, &mut draft);
     address::follow_domain(&mut draft);
