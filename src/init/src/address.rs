@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     draft::{Draft, Service},
-    text::{matches, regex},
+    text::{capture, captures, matches, regex},
 };
 
 /// Replaces the site's domain while a project's own variables are expanded.
@@ -53,6 +53,31 @@ pub fn stand_in(name: &str, value: &str) -> Option<String> {
         Some(format!("https://{STAND_IN}"))
     } else {
         None
+    }
+}
+
+/// Sets the variables for the site's address to which a line of `text` gives the address of
+/// `service` on a developer's machine. Such a default is right there, so no file overrides it.
+pub fn replace_local_defaults(service: &mut Service, text: &str, given: &BTreeSet<String>) {
+    let Some(port) = service.ports.get("http").copied().flatten() else { return };
+    let local = format!(r#"["'`=]((?:https?://)?(?:{LOCAL}):{port}(?:/[\w/.-]*)?)(?:["'`]|$)"#);
+    for line in text.lines().filter(|line| line.contains(&format!(":{port}"))) {
+        let Some(value) = capture(&local, line) else { continue };
+        // The variable for a list needs a form that only the application knows.
+        if matches(r#"\[\s*["'`](http|localhost)"#, line) {
+            continue;
+        }
+        let host = regex(&format!(r"({LOCAL}):\d+"));
+        for name in captures(r"\b([A-Z][A-Z0-9_]{2,63})\b", line) {
+            let is_own = matches(OWN_URL, &name) || matches(LIKELY_OWN, &name);
+            if (is_own || name.ends_with("DOMAIN"))
+                && !matches(INTERNAL, &name)
+                && !service.has_variable(&name)
+                && !given.contains(&name)
+            {
+                service.set(&name, host.replace(&value, STAND_IN));
+            }
+        }
     }
 }
 
@@ -148,6 +173,14 @@ fn rewrite(name: &str, value: &str, sites: &[Site]) -> String {
         return if wants_url { "${url}" } else { "${domain}" }.to_owned();
     }
 
+    let port = capture(&format!(r"\A(?:{LOCAL}):(\d+)\z"), value).and_then(|it| it.parse().ok());
+    if let [site] = sites
+        && name.ends_with("DOMAIN")
+        && port.is_some_and(|port| site.local_ports.contains(&port))
+    {
+        return "${domain}".to_owned();
+    }
+
     let url = format!(r"https?://(?:({LOCAL})|{EXAMPLE})(?::(\d+))?([/,\s\x22']|\z)");
     let replace = |found: &regex::Captures<'_>| {
         let port = found.get(2).map_or(Some(80), |port| port.as_str().parse().ok());
@@ -208,8 +241,8 @@ fn check_local_addresses(draft: &mut Draft) {
     if !names.is_empty() {
         let names = Vec::from_iter(names).join(", ");
         draft.check(format!(
-            "these variables name localhost: {names}; write `${{url}}` for the site's own address, \
-             or the name of the server that is meant"
+            "these variables name localhost: {names}; for the site's own address, write \
+             `${{url}}`, or `${{domain}}` if it has no scheme; or name the server that is meant"
         ));
     }
 }

@@ -1,6 +1,6 @@
 //! Recognizes what an application stores beside its code: SQLite files, uploads, sessions and logs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     draft::{Draft, Service},
@@ -64,6 +64,33 @@ pub fn keep_sqlite(project: &Project<'_>, draft: &mut Draft, web: &mut Service, 
             keep_database(project, draft, web, &statement, path);
         }
     }
+}
+
+/// Keeps the database of an application whose variable `selector`, among `values`, selects SQLite.
+pub fn keep_selected_sqlite(
+    draft: &mut Draft,
+    web: &mut Service,
+    selector: &str,
+    values: &BTreeMap<String, String>,
+) {
+    let names_file = |(name, value): &(&String, &String)| {
+        let is_file = matches(r"(DB|DATABASE|SQLITE3?)_(FILE(NAME)?|PATH)\z", name)
+            || matches("DB|DATABASE|SQL", name) && matches(r"\.(db|sqlite3?)\z", value);
+        is_file && *name != selector && !name.contains("TEST") && matches(r"\A[\w./${}-]+\z", value)
+    };
+    let Some((name, path)) = values.iter().find(names_file) else {
+        return draft.check(format!(
+            "{selector} selects SQLite: EACH DEPLOY LOSES its file unless `data` names the directory"
+        ));
+    };
+    let covers = |kept: &String| {
+        path.trim_start_matches("./").starts_with(&format!("{}/", kept.trim_start_matches("./")))
+    };
+    if !path.contains("${data}") && !web.data.values().flatten().any(covers) {
+        let file = web.kept_file(file_name(path));
+        web.set(name, file);
+    }
+    draft.check(format!("{selector} selects SQLite, so the file in {name} is kept"));
 }
 
 /// Keeps the file `path`, which `statement` opens.

@@ -245,8 +245,8 @@ pub struct Site {
 pub struct Probe {
     /// The path of an HTTP probe.
     pub path: Option<String>,
-    /// Whether the project declares that path for probes. Otherwise it may need a login, or be
-    /// missing.
+    /// Whether the project declares that path, or `command`, for probes. Otherwise the path may
+    /// need a login, or be missing.
     pub is_declared: bool,
     pub host: Option<String>,
     pub command: Vec<String>,
@@ -256,6 +256,7 @@ impl Probe {
     /// Probes a path that the project declares for it.
     pub fn declare(&mut self, path: impl Into<String>) {
         self.path = Some(path.into());
+        self.command.clear();
         self.is_declared = true;
     }
 }

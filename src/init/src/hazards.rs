@@ -11,6 +11,7 @@ use crate::{
     providers,
     request::Request,
     text::{capture, captures, matches, printable, regex},
+    variables::switch_in,
 };
 
 /// How a provider begins its note on a debug mode that no pipeline file can turn off.
@@ -127,14 +128,17 @@ pub fn hazards_in_code(view: &dyn View, request: &Request, file: &PipelineFile) 
     let of_environment = file.environment.iter().filter(|(name, _)| {
         request.environment.as_deref().is_some_and(|launched| name.as_str() == launched)
     });
-    let mut variables = of_environment.flat_map(|(_, settings)| &settings.env).chain(&service.env);
-    if let Some((key, chosen)) = variables.find(|(key, _)| key.ends_with("SETTINGS_MODULE"))
+    let variables = of_environment.flat_map(|(_, settings)| &settings.env).chain(&service.env);
+    let variables = Vec::from_iter(variables);
+    if let Some(&(key, chosen)) = variables.iter().find(|(key, _)| key.ends_with("SETTINGS_MODULE"))
         && draft.services.iter().all(|drafted| drafted.env.get(key) != Some(chosen))
     {
         return Vec::new();
     }
 
     let notes = draft.checks.iter().filter_map(|note| note.strip_prefix(DEBUG_IN_CODE));
+    let is_set = |switch: String| variables.iter().any(|(key, _)| **key == switch);
+    let notes = notes.filter(|note| !switch_in(note).is_some_and(is_set));
     let hazard = |note| Hazard {
         kind: HazardKind::Debug,
         service: name.to_string(),

@@ -1,9 +1,10 @@
 //! Finds the port on which an application listens, and the path at which to probe it.
 
 use crate::{
-    draft::{Draft, Service},
+    draft::{Draft, Probe, Service},
     render::string,
-    text::{capture, matches, regex},
+    secrets::{Secrets, has_secrets},
+    text::{capture, literal, matches, regex, shell},
 };
 
 /// A port in a command line.
@@ -22,6 +23,13 @@ const HEALTH_ROUTE: &str = concat!(
     r#"(?:(?i:get|route|handle|handlefunc|mapping)\(\s*["'](?:GET )?/|\bpath\(["'])"#,
     r#"((?:api/)?(?:health|healthz|healthcheck|health-check|up|ready|readyz)/?)["']"#,
 );
+/// Code that puts a prefix before the paths of a router.
+const MOUNTS_ROUTER: &str =
+    r#"(?i)\b(mount|use|group|nest|scope)\(\s*["']/\w|(\b|url_|global)prefix *[=:(] *["']/?\w"#;
+/// A health check that runs a program which was made for that.
+const CHECKS_HEALTH: &str = r"(?i)health|probe|readiness|liveness|\bping\b";
+/// One that may pass before its service listens, or may ask another instance.
+const CHECKS_ELSE: &str = r"\b(pgrep|pidof|ps|echo|curl|wget)\b|https?://";
 /// The default of `health.start_timeout`, which is also how long Docker's failing probes take to
 /// make a container unhealthy once its `start_period` has ended.
 const START_TIMEOUT_MS: u64 = 90_000;
@@ -71,8 +79,13 @@ pub fn unknown_port(service: &str) -> String {
     )
 }
 
-/// The route of `code` that exists for probes, or else `/`.
+/// The route of `code` that exists for probes, or else `/`. If routers have prefixes, only a route
+/// of the application itself shows its whole path.
 pub fn probe_path(code: &str) -> String {
+    if matches(MOUNTS_ROUTER, code) {
+        let own = capture(&format!(r"(?:\bapp\.|^ *){HEALTH_ROUTE}"), code);
+        return format!("/{}", own.unwrap_or_default());
+    }
     format!("/{}", capture(HEALTH_ROUTE, code).unwrap_or_default())
 }
 
@@ -97,16 +110,32 @@ fn with_defaults(line: &str) -> String {
     regex(r"\$\{\w+(?::?-([^}]*))?\}|\$\w+").replace_all(line, "$1").into_owned()
 }
 
-/// Probes the path of a container's health check, if that asks the port which takes requests.
-/// Returns whether it does.
-pub fn take_health_check(service: &mut Service, command: &str) -> bool {
+/// Makes a container's health check the probe of a service that takes requests: its path, if it
+/// asks that port, or else its own program. Returns whether it does.
+pub fn take_health_check(service: &mut Service, words: &[&str]) -> bool {
     let Some(own) = service.ports.get("http").copied() else { return false };
-    let is_elsewhere = own.zip(port_in_health_check(command)).is_some_and(|(own, it)| own != it);
-    match path_in_health_check(command) {
-        Some(path) if !is_elsewhere => service.probe.declare(path),
+    let line = words.join(" ");
+    let is_elsewhere = own.zip(port_in_health_check(&line)).is_some_and(|(own, it)| own != it);
+    let is_usable = matches(CHECKS_HEALTH, &line)
+        && !matches(CHECKS_ELSE, &line)
+        && !has_secrets(&Secrets::default().conceal("", &line));
+    match (path_in_health_check(&line), command_of_health_check(words)) {
+        (Some(path), _) if !is_elsewhere => service.probe.declare(path),
+        (None, Some(command)) if is_usable => {
+            service.probe = Probe { command, is_declared: true, ..Probe::default() };
+        }
         _ => return false,
     }
     true
+}
+
+/// The command of a health check whose `words` begin with `CMD` or `CMD-SHELL`.
+pub fn command_of_health_check(words: &[&str]) -> Option<Vec<String>> {
+    match words.split_first()? {
+        (&"CMD", rest) => Some(rest.iter().map(|it| literal(it)).collect()),
+        (&"CMD-SHELL", rest) => Some(shell(&rest.join(" "))),
+        _ => None,
+    }
 }
 
 /// Whether the number of a port is one that servers use for TLS.

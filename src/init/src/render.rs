@@ -283,7 +283,8 @@ impl File<'_> {
             self.line(format!("secrets.{} = {}{remark}", key(variable), string(secret)));
         }
         for (variable, secret) in &service.secret_files {
-            self.line(format!("secrets.{variable} = {{ file = {} }}", string(secret)));
+            let remark = if self.draft.secrets.is_optional(secret) { "  # optional" } else { "" };
+            self.line(format!("secrets.{variable} = {{ file = {} }}{remark}", string(secret)));
         }
     }
 

@@ -143,6 +143,9 @@ fn describe(service: &Service) -> String {
         parts.push("internal".to_owned());
     }
     parts.extend(service.probe.path.iter().map(|path| format!("probed at {path}")));
+    if service.takes_requests() && !service.probe.command.is_empty() {
+        parts.push("probed by its health check".to_owned());
+    }
     parts.extend(service.files.keys().map(|path| format!("mounts {path}")));
     for (name, path) in &service.data {
         parts.push(format!("keeps {}", path.clone().unwrap_or(format!("${{data}}/{name}"))));

@@ -1,6 +1,6 @@
 //! The databases, caches and queues that become accessories, and how an application reaches them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     draft::{Draft, Service},
@@ -49,6 +49,14 @@ const MONGO: Store = Store {
 
 /// The address of the accessory `redis`.
 const REDIS_URL: &str = "redis://redis:6379/0";
+
+/// The variables that say which kind of database an application uses.
+const SELECTS_DATABASE: &str = concat!(
+    r"(\A|_)(DB|DATABASE|SQL)",
+    r"(_(CLIENT|TYPE|DRIVER|DIALECT|ENGINE|CONNECTION|ADAPTER|BACKEND|PROVIDER))?\z",
+);
+/// A switch that turns Redis off, as `NAME=VALUE`.
+const WITHOUT_REDIS: &str = r"(?i)(\A|_)(REDIS_ENABLED?|(USE|ENABLE)_REDIS)=(false|no|off|0)\z";
 
 const fn store(name: &'static str, port: u16, data: &'static str) -> Store {
     Store { images: name, program: name, port, data }
@@ -146,6 +154,16 @@ pub struct Evidence<'e> {
     pub may_guess: bool,
     /// The variables that its image sets.
     pub given: &'e BTreeSet<String>,
+    /// The values with which it will run. They outrank its dependencies.
+    pub values: &'e BTreeMap<String, String>,
+}
+
+/// The one of `values` that makes an application use SQLite, whichever other drivers it has.
+pub fn selector_of_sqlite(values: &BTreeMap<String, String>) -> Option<&str> {
+    let selects = |(name, value): &(&String, &String)| {
+        matches(SELECTS_DATABASE, name) && !name.contains("TEST") && matches("(?i)sqlite", value)
+    };
+    values.iter().find(selects).map(|(name, _)| name.as_str())
 }
 
 impl Evidence<'_> {
@@ -179,7 +197,10 @@ pub fn attach(draft: &mut Draft, web: &mut Service, evidence: &Evidence<'_>) {
     let hosts: Vec<_> = named("^REDIS_HOST$").collect();
     let has_client = matches(r"(?i)\b(io|p)?redis\b|sidekiq|\bbull(mq)?\b", evidence.dependencies);
     let is_placed = urls.iter().chain(&hosts).any(|name| web.has_variable(name));
-    let is_likely = evidence.may_guess && has_client && urls.len() + hosts.len() > 0 && !is_placed;
+    let is_off =
+        evidence.values.iter().any(|(name, it)| matches(WITHOUT_REDIS, &format!("{name}={it}")));
+    let is_likely =
+        evidence.may_guess && has_client && urls.len() + hosts.len() > 0 && !is_placed && !is_off;
     if !has(draft, &REDIS) && (is_likely || evidence.declares(&REDIS)) {
         add(draft, &REDIS, Service::named("redis"), "redis:7", evidence);
         // Further variables ask for a second server, or for TLS.
@@ -282,6 +303,9 @@ fn attach_sql(draft: &mut Draft, web: &mut Service, evidence: &Evidence<'_>) {
     let host = prefix.map(|prefix| format!("{prefix}HOST"));
     let is_set = |name: &String| web.has_variable(name) || evidence.given.contains(name);
     if declared.is_none() && urls.iter().copied().chain(&host).any(is_set) {
+        return;
+    }
+    if declared.is_none() && selector_of_sqlite(evidence.values).is_some() {
         return;
     }
     let is_nameless = urls.is_empty() && prefix.is_none();

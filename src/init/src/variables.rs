@@ -43,6 +43,9 @@ const FOR_DEVELOPERS: &str = "(?i)CONTRIB|CHANGE|DEVELOP|RELEAS|AGENTS|CLAUDE|TE
 const NOT_OURS: &str =
     "^(PORT|HOME|PATH|USER|PWD|CI|DYNO|HOSTNAME|(SWELL|COMPOSE|DOCKER|HEROKU|BUNDLE)_.*)$";
 
+/// Precedes the name of a variable in a note that holds only while that variable is not set.
+pub const CHOOSES_SETTINGS: &str = "the settings choose their file by ";
+
 /// The project's example of its variables.
 #[derive(Debug, Default)]
 pub struct EnvFile {
@@ -284,6 +287,29 @@ pub fn complete(draft: &mut Draft, service: &mut Service, code: &str, given: &BT
         } else {
             leave_unset(draft, service, &name);
         }
+    }
+}
+
+/// Reports the variables of `code` and of its `example`, other than those that are `given`.
+pub fn report_unset(draft: &mut Draft, example: &EnvFile, code: &str, given: &BTreeSet<String>) {
+    // The others may be only for Compose itself.
+    let is_read = |name: &String| code.contains(name) && !matches(NOT_OURS, name);
+    let mut names = read_by(code);
+    names.extend(example.entries.iter().map(|(name, _)| name.clone()).filter(is_read));
+    draft.unset.extend(names.difference(given).cloned());
+}
+
+/// The variable that `note` asks for, if it has [`CHOOSES_SETTINGS`].
+pub fn switch_in(note: &str) -> Option<String> {
+    capture(&format!(r"{CHOOSES_SETTINGS}(\w+)"), note)
+}
+
+/// Drops the notes on switches that have a value. The others are not listed as optional.
+pub fn settle_switches(draft: &mut Draft) {
+    let is_set = |name: String| draft.services.iter().any(|it| it.has_variable(&name));
+    draft.checks.retain(|note| !switch_in(note).is_some_and(is_set));
+    for name in draft.checks.iter().filter_map(|note| switch_in(note)) {
+        draft.unset.remove(&name);
     }
 }
 

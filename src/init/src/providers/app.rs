@@ -202,9 +202,16 @@ impl<'v> App<'v> {
         let example = self.example();
         self.attach_stores(&example, &loan);
         self.keep_files(&example);
+        let values = self.values(&example);
+        if let Some(selector) = stores::selector_of_sqlite(&values)
+            && (self.keep_database.is_none() || self.has_database_server())
+        {
+            data::keep_selected_sqlite(&mut self.draft, &mut self.web, selector, &values);
+        }
         data::check_local_state(&mut self.draft, &mut self.web, &self.code);
         self.set_variables(&example);
-        if self.web.probe.path.is_none() && self.web.takes_requests() {
+        let has_probe = self.web.probe.path.is_some() || self.web.probe.is_declared;
+        if !has_probe && self.web.takes_requests() {
             self.web.probe.path = Some(listening::probe_path(&self.code));
         }
         if self.build_loads_app && self.is_scripted() {
@@ -236,6 +243,7 @@ impl<'v> App<'v> {
         // may then fail, for example by calling its own port with TLS.
         if declared.probes_without_domain && matches(FORCES_HTTPS, &self.code) {
             self.web.probe.path = Some("/".to_owned());
+            self.web.probe.command.clear();
             return self.draft.check(format!(
                 "service.web is probed at /, because {path} expects a probe without \
                  X-Forwarded-Proto, and the code redirects one with it"
@@ -393,6 +401,7 @@ impl<'v> App<'v> {
             tried: &loan.tried,
             may_guess: !loan.has_accessories,
             given: &self.given(),
+            values: &self.values(example),
         };
         stores::attach(&mut self.draft, &mut self.web, &evidence);
 
@@ -425,9 +434,17 @@ impl<'v> App<'v> {
     }
 
     /// The variables to which the image gives a value.
-    fn given(&self) -> BTreeSet<String> {
+    pub fn given(&self) -> BTreeSet<String> {
         let with_value = self.image_variables.iter().filter(|(_, value)| !value.is_empty());
         with_value.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// The values with which the application will run, as far as they are known by now.
+    fn values(&self, example: &EnvFile) -> BTreeMap<String, String> {
+        let mut values = BTreeMap::from_iter(example.entries.iter().cloned());
+        values.extend(self.image_variables.clone().into_iter().filter(|(_, it)| !it.is_empty()));
+        values.extend(self.web.env.clone());
+        values
     }
 
     /// Turns the SQLite file and the directories for uploads into data.
@@ -472,6 +489,7 @@ impl<'v> App<'v> {
             let optional = self.web.secrets.extract_if(.., |_, secret| secrets.is_optional(secret));
             self.draft.unset.extend(optional.map(|(name, _)| name));
         }
+        address::replace_local_defaults(&mut self.web, &self.code, &given);
         variables::complete(&mut self.draft, &mut self.web, &self.code, &given);
     }
 

@@ -78,7 +78,7 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     if image.migrates_at_start(project, "") {
         app.migration.clear();
     }
-    image.describe(&mut app.web);
+    image.describe(&mut app.draft, &mut app.web);
     app.has_several_processes |= image.starts_several_processes();
 
     let mut draft = app.finish();
@@ -124,6 +124,23 @@ pub fn has_own_code(project: &Project<'_>) -> bool {
     );
     let has_manifest = !project.find(manifest).is_empty() || find(project).is_some();
     has_manifest && !project.find(source).is_empty()
+}
+
+/// Names the system packages of a Dockerfile that `draft` does not build.
+pub fn check_packages(project: &Project<'_>, draft: &mut Draft) {
+    let Some(path) = project.find(FILES).into_iter().next() else { return };
+    let text = regex(r"\\\r?\n").replace_all(&project.read(path), " ").into_owned();
+    let lists =
+        captures(r"\b(?:apt(?:-get)? (?:-\S+ )*install|apk add) ([^&;|\n]*)", &text).join(" ");
+    let names =
+        Vec::from_iter(lists.split_whitespace().filter(|it| matches(r"\A[a-z][\w.+-]*\z", it)));
+    if !names.is_empty() {
+        draft.check(format!(
+            "{path} installs system packages, and this build does not: {}; if the application \
+             needs one, use an image that has it",
+            names.join(", ")
+        ));
+    }
 }
 
 /// Why the language would describe the application better than its image.
@@ -325,16 +342,23 @@ impl Image {
         }
     }
 
-    /// Gives `service` the image's volumes, the path of its health check, and its forwarding.
-    pub fn describe(&self, service: &mut Service) {
+    /// Gives `service` the image's volumes, its health check, and its forwarding.
+    pub fn describe(&self, draft: &mut Draft, service: &mut Service) {
         if service.command_line().is_empty() {
             service.command.clone_from(&self.forwarder);
         }
         for volume in &self.summary.config.volumes {
             data::keep_volume(service, volume);
         }
-        let check = self.summary.config.health_check.as_ref().map(|check| check.test.join(" "));
-        listening::take_health_check(service, &check.unwrap_or_default());
+        let check = self.summary.config.health_check.iter().flat_map(|check| &check.test);
+        let check = Vec::from_iter(check.map(String::as_str));
+        if !listening::take_health_check(service, &check)
+            && service.takes_requests()
+            && check.len() > 1
+        {
+            let path = &self.build.path;
+            draft.skip(format!("the HEALTHCHECK of {path}: {} has another probe", service.name));
+        }
         let nanoseconds = self.summary.config.health_check.as_ref().map_or(0, |it| it.start_period);
         if let Some(timeout) = listening::start_timeout(nanoseconds / 1_000_000) {
             service.other.entry("health.start_timeout").or_insert(timeout);

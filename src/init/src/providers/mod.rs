@@ -132,6 +132,10 @@ pub fn draft(project: &Project<'_>, chosen: Option<&str>) -> Result<Draft, Miss>
     }
     workload::check_submodules(project, &mut draft);
     variables::check_guides(project, &mut draft);
+    variables::settle_switches(&mut draft);
+    if !["compose", "dockerfile"].contains(&name) {
+        dockerfile::check_packages(project, &mut draft);
+    }
     address::follow_domain(&mut draft);
     known_images::set_addresses(&mut draft);
     Ok(draft)

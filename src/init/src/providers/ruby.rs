@@ -9,6 +9,8 @@ use crate::{
     versions::Language,
 };
 
+const DATABASE_FILE: &str = "config/database.yml";
+
 const RUBY: Language = Language {
     tool: "ruby",
     version_files: &[".ruby-version"],
@@ -43,6 +45,12 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     }
 
     node::build_assets(&mut app);
+    let puma = without_comments(&project.read("config/puma.rb"));
+    if let Some(path) = capture(r#"["'](?:unix://)?(/(?:home|srv|var|opt)/[\w./-]+)"#, &puma) {
+        app.draft.check(format!(
+            "PUMA MAY NOT START: config/puma.rb names {path}, which is missing here"
+        ));
+    }
     if app.web.image.is_some() && app.depends_on("execjs") && !app.depends_on("mini_racer") {
         app.draft
             .check("the gem execjs may need Node.js when Rails starts, and the image has none");
@@ -123,7 +131,8 @@ fn describe_rails(app: &mut App<'_>) {
     if project.has("config/queue.yml") && project.read("config/puma.rb").contains("SOLID_QUEUE") {
         app.web.set("SOLID_QUEUE_IN_PUMA", "true");
     }
-    if project.has("config/database.yml") {
+    if database_file(&project).is_some() || !project.find(r"^db/(schema\.rb|migrate/)").is_empty() {
+        supply_database_file(app);
         app.migration = words("bundle exec rails db:prepare");
         // On Heroku, DATABASE_URL overrides the adapter that the file names.
         if !uses_sqlite(&project) || app.depends_on("pg") {
@@ -138,10 +147,40 @@ fn describe_rails(app: &mut App<'_>) {
     app.keep_database = Some(keep_files);
 }
 
-/// The section of `config/database.yml` for production, and then the whole file.
+/// `config/database.yml`, or else its template.
+fn database_file<'v>(project: &Project<'v>) -> Option<&'v str> {
+    let template = r"^config/database(\.yml)?[.-](sample|example|template|dist)(\.yml)?$";
+    project.first_of(&[DATABASE_FILE]).or_else(|| project.find(template).into_iter().next())
+}
+
+/// Many projects let each machine have its own file, and Rails does not start without a database.
+fn supply_database_file(app: &mut App<'_>) {
+    match database_file(&app.project) {
+        Some(DATABASE_FILE) => {}
+        Some(template) if app.is_scripted() => {
+            app.run(format!("cp {template} {DATABASE_FILE}"));
+            app.draft
+                .check(format!("{DATABASE_FILE} is not in git, so the build copies {template}"));
+        }
+        _ => app.draft.check_code(format!(
+            "{DATABASE_FILE} is not in git: Rails starts only if the build makes it, or with \
+             DATABASE_URL"
+        )),
+    }
+}
+
+/// The section of the database's settings for production.
+fn production_database(project: &Project<'_>) -> String {
+    capture(r"^production:\n((?:(?: .*)?\n)*)", &all_databases(project)).unwrap_or_default()
+}
+
+fn all_databases(project: &Project<'_>) -> String {
+    without_comments(&project.read(database_file(project).unwrap_or(DATABASE_FILE)))
+}
+
+/// That section, and then the whole file.
 fn database_settings(project: &Project<'_>) -> String {
-    let text = without_comments(&project.read("config/database.yml"));
-    capture(r"^production:\n((?:(?: .*)?\n)*)", &text).unwrap_or_default() + &text
+    production_database(project) + &all_databases(project)
 }
 
 fn uses_sqlite(project: &Project<'_>) -> bool {
@@ -152,7 +191,8 @@ fn keep_files(app: &mut App<'_>) {
     if app.has_database_server() || !uses_sqlite(&app.project) {
         return;
     }
-    let file = capture(r"database: *(\S*production\S*)", &database_settings(&app.project));
+    let file = capture(r"database: *(\S+)", &production_database(&app.project))
+        .or_else(|| capture(r"database: *(\S*production\S*)", &all_databases(&app.project)));
     if file.is_some_and(|file| file.starts_with("storage/")) {
         app.web.keep("./storage");
     } else {

@@ -3,6 +3,7 @@
 mod accounting;
 mod containers;
 mod declarations;
+mod evidence;
 mod exposure;
 mod foresight;
 mod habits;

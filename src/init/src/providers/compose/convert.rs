@@ -5,15 +5,18 @@ use std::collections::BTreeSet;
 use super::{super::dockerfile::DEVELOPS, development, entry::Entry, proxies::Proxies};
 use crate::{
     address,
-    draft::{Draft, Service},
+    draft::{Draft, Probe, Service},
     formats::node::Node,
     known_images, listening, procfile,
     project::Project,
     render::string,
     secrets::{Source, has_secrets, variable_for},
-    text::{capture, captures, file_name, literal, matches, name_from, shell},
+    text::{capture, captures, file_name, matches, name_from},
     variables,
 };
+
+/// The password of a mail server, without which an application still starts.
+const MAIL_PASSWORD: &str = "(?i)(smtp|mail).*pass";
 
 /// Converts the services of one model.
 pub(super) struct Converter<'c> {
@@ -29,7 +32,7 @@ impl Converter<'_> {
     pub fn convert_service(&self, draft: &mut Draft, entry: &Entry<'_>, service: &mut Service) {
         self.convert_process(draft, entry, service);
         if let Some(image) = &entry.built {
-            image.describe(service);
+            image.describe(draft, service);
             image.turn_off_development(draft, service);
         }
         convert_health_check(draft, entry, service);
@@ -182,8 +185,7 @@ impl Converter<'_> {
         }
         if !value.is_empty() {
             variables::assign(draft, service, name, &value);
-            // An application starts without a mail server.
-            if matches("(?i)(smtp|mail).*pass", name) && entry.store().is_none() {
+            if matches(MAIL_PASSWORD, name) && entry.store().is_none() {
                 variables::make_optional(draft, service, &[name.to_owned()], "");
             }
             return true;
@@ -219,6 +221,9 @@ impl Converter<'_> {
                 item["target"].mark();
             }
             let secret = draft.secrets.add(target, self.source_of_secret(&name));
+            if matches(MAIL_PASSWORD, target) {
+                draft.secrets.make_optional(&secret);
+            }
             if secret != target {
                 draft.check(format!("the file {path} is now called {secret}"));
             }
@@ -236,9 +241,15 @@ impl Converter<'_> {
     fn source_of_secret(&self, name: &str) -> Source {
         let definition = &self.content["secrets"][name];
         definition.mark();
+        // Any password will do only if the server that asks for it gets the same one.
+        let has_it = |entry: &Entry<'_>| {
+            entry.keys["secrets"].items().iter().any(|item| item["source"].text() == Some(name))
+        };
+        let is_ours = self.entries.iter().any(|it| it.store().is_some() && has_it(it))
+            || matches("(?i)salt|pepper", name);
         match definition["file"].text().and_then(|file| self.project.locate(file)) {
             Some(path) if self.project.view.read(&path).is_some() => Source::File(path),
-            _ if name.to_lowercase().contains("pass") => Source::Random,
+            _ if is_ours && name.to_lowercase().contains("pass") => Source::Random,
             _ => Source::User(format!("the secret {name}")),
         }
     }
@@ -284,21 +295,27 @@ fn convert_health_check(draft: &mut Draft, entry: &Entry<'_>, service: &mut Serv
         check["test"].mark();
     }
     if service.takes_requests() {
-        if !listening::take_health_check(service, &line) && !line.is_empty() {
+        // The image's own program checks only the image's own command.
+        let is_replaced = !line.is_empty() || check["disable"].is_true();
+        if !service.probe.command.is_empty() && (is_replaced || !entry.command_line().is_empty()) {
+            service.probe = Probe::default();
+        }
+        if !listening::take_health_check(service, &words) && !line.is_empty() {
             draft.skip(format!("{}.healthcheck: an HTTP request probes it", entry.name));
         }
-        service.probe.path.get_or_insert("/".to_owned());
+        if service.probe.command.is_empty() {
+            service.probe.path.get_or_insert("/".to_owned());
+        }
         return;
     }
 
     if has_secrets(&draft.secrets.conceal(&service.name, &line)) {
         return draft.skip(format!("{}.healthcheck: it contains a secret", entry.name));
     }
-    match words.split_first() {
-        Some((&"CMD", rest)) => service.probe.command = rest.iter().map(|it| literal(it)).collect(),
-        Some((&"CMD-SHELL", rest)) => service.probe.command = shell(&rest.join(" ")),
-        Some((&"NONE", _)) | None => {}
-        Some(_) => draft.skip(format!("{}.healthcheck: it begins with no `CMD`", entry.name)),
+    match listening::command_of_health_check(&words) {
+        Some(command) => service.probe.command = command,
+        None if words.first().is_none_or(|first| *first == "NONE") => {}
+        None => draft.skip(format!("{}.healthcheck: it begins with no `CMD`", entry.name)),
     }
 }
 

@@ -146,7 +146,8 @@ impl<'m> Entry<'m> {
 
     /// Whether labels or variables ask a proxy to publish the service.
     pub fn has_route(&self) -> bool {
-        let is_route = |key: &str| key.starts_with("traefik.http") || key.starts_with("caddy");
+        let is_route =
+            |key: &str| matches(r"\A(caddy|traefik\.(http|([\w-]+\.)?(frontend|port)))", key);
         let labels = [&self.keys["labels"], &self.keys["deploy"]["labels"]];
         labels.iter().flat_map(|labels| labels.entries()).any(|(key, _)| is_route(key))
             || !self.keys["environment"]["VIRTUAL_HOST"].is_null()

@@ -16,6 +16,7 @@ use crate::{
     secrets::{Source, is_own_key},
     stores::short_name,
     text::{captures, file_name, matches, name_from, shell},
+    variables::{self, EnvFile},
 };
 
 /// Variables with which a framework accepts the hosts and the headers that a gateway sends.
@@ -107,6 +108,7 @@ impl Converter<'_> {
 
         turn_off_debug(draft, image, &app.web);
         add_own_keys(draft, image, &app.code);
+        add_unlisted_variables(draft, image, &app);
 
         let service = name_from(entry.name);
         let has_server = self.entries.iter().filter_map(Entry::store).any(|it| it.is_sql());
@@ -220,7 +222,7 @@ fn knows_only_sqlite(code: &str) -> bool {
 /// Generates the keys that `code` signs with. Compose often leaves them to a private `.env`, which
 /// the application reads by itself.
 fn add_own_keys(draft: &mut Draft, image: &Image, code: &str) {
-    for name in crate::variables::read_by(code).into_iter().filter(|name| is_own_key(name)) {
+    for name in variables::read_by(code).into_iter().filter(|name| is_own_key(name)) {
         let names = [name.clone(), format!("{name}_FILE")];
         let has_it = |service: &Service| names.iter().any(|name| service.has_variable(name));
         if draft.services.iter().any(has_it) || image.text.contains(&names[1]) {
@@ -233,9 +235,21 @@ fn add_own_keys(draft: &mut Draft, image: &Image, code: &str) {
     }
 }
 
+/// A Compose file lists only the variables whose defaults are wrong on a developer's machine.
+fn add_unlisted_variables(draft: &mut Draft, image: &Image, app: &App<'_>) {
+    let example = EnvFile::example_of(&app.project).unwrap_or_default();
+    let given = app.given();
+    let lines = example.entries.iter().map(|(name, value)| format!("{name}={value}\n"));
+    let text = String::from_iter(lines) + &app.code;
+    for service in services_of(draft, image) {
+        address::replace_local_defaults(service, &text, &given);
+    }
+    variables::report_unset(draft, &example, &app.code, &given);
+}
+
 /// Keeps the files that only a mounted working copy kept so far. Returns whether there are any.
 fn keep_files(app: &mut App<'_>, service: &mut Service) -> bool {
-    app.keep_files(&crate::variables::EnvFile::default());
+    app.keep_files(&EnvFile::default());
     for (name, value) in app.web.env.iter().filter(|(_, value)| value.contains("${data}")) {
         if service.secrets.contains_key(name) {
             return false;

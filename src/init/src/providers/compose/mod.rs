@@ -75,7 +75,7 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     builds::prefer_own_code(project, &mut entries, &mut draft);
     let yields = development::why_it_yields(project, &choice, &entries);
     draft.yields =
-        yields.map(|why| format!("{origin}, apart from accessories and variables: {why}"));
+        yields.map(|why| format!("{origin}, apart from any accessories and variables: {why}"));
     remove_helpers(&choice.project, &mut entries, &mut draft);
     let proxies = Proxies::take(&choice.project, &mut entries);
     proxies.report(&mut draft, &model.content, &entries);

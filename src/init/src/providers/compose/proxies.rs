@@ -114,7 +114,14 @@ impl<'m> Proxies<'m> {
                 let name = entry.name;
                 draft.skip(format!("the service {name}: the gateway does the work of a proxy"));
             } else {
-                draft.leave_out(entry.name, "it learns its routes from Docker");
+                let routed = entries.iter().find(|it| it.has_route());
+                let name =
+                    routed.map_or("SERVICE".to_owned(), |it| crate::text::name_from(it.name));
+                let why = format!(
+                    "the gateway replaces it, but without its rules; if anybody may reach what was \
+                     behind it, add `--publish {name}`"
+                );
+                draft.leave_out(entry.name, &why);
             }
         }
         for Kept { name, doubt, configuration, plan, .. } in &self.kept {

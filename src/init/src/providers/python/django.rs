@@ -7,8 +7,9 @@ use crate::{
     data,
     project::without_comments,
     providers::app::App,
-    text::{capture, captures, join, matches, parent, words},
-    variables::first_read_by,
+    secrets::{Source, is_own_key, is_secret_name},
+    text::{capture, captures, file_name, join, matches, parent, words},
+    variables::{CHOOSES_SETTINGS, first_read_by},
 };
 
 /// The name of the module that overrides settings.
@@ -43,11 +44,16 @@ impl Settings {
         let mut files = project.find(r"(^|/)settings(/\w+)?\.py$");
         let module = module.or_else(|| Some(module_of(&root, files.first()?)))?;
 
-        // Of several variants, only the chosen one and its base count.
+        // Of several variants, only the chosen one counts, and those that the rest may import.
         let chosen = format!("{}.py", module.replace('.', "/"));
         let is_variant =
             |path: &str| matches(r"/(dev\w*|local|test\w*|prod\w*|staging)\.py$", path);
-        files.retain(|path| path.ends_with(&chosen) || !is_variant(path));
+        let is_certain = |path: &&str| path.ends_with(&chosen) || !is_variant(path);
+        let certain = Vec::from_iter(files.iter().copied().filter(is_certain));
+        let imported = captures(r"^ *from [\w.]*?(\w+) import \*", &project.read_all(&certain));
+        let is_imported =
+            |path: &str| imported.iter().any(|it| file_name(path) == format!("{it}.py"));
+        files.retain(|path| is_certain(path) || is_imported(path));
         let text = without_comments(&project.read_all(&files));
         Some(Self { root, module, files: files.into_iter().map(str::to_owned).collect(), text })
     }
@@ -91,6 +97,7 @@ pub(super) fn describe(app: &mut App<'_>, needed: &mut Vec<&'static str>) -> boo
 
     let mut overrides = Vec::new();
     turn_off_debug(app, &settings, &mut overrides);
+    replace_key(app, &settings, &mut overrides);
     allow_hosts(app, &settings, &mut overrides);
     app.keep_database = Some(keep_files);
     if !app.is_scripted() {
@@ -130,26 +137,67 @@ fn turn_off_debug(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&s
     // A plain conversion takes every text but the empty one for true, even "0".
     let is_plain = matches(r"= *(bool\()?os\.[\w.]+\([^)]*\)+ *$", &statements);
     let is_on_by_default = matches("(?i)true|default=1", &statements);
-    match first_read_by(&statements) {
-        Some(variable) if variable.contains("DEBUG") && (is_plain || is_on_by_default) => {
-            let off = if statements.contains("int(") { "0" } else { "False" };
-            app.web.set(&variable, if is_plain { "" } else { off });
-        }
-        None if matches("^DEBUG *= *True", &statements) && !statements.contains("False") => {
-            if !app.is_scripted() {
-                return app
-                    .draft
-                    .check_code("VISITORS SEE YOUR CODE: the settings have DEBUG = True");
-            }
-            overrides.push("DEBUG = False");
-            if stores_uploads(app) {
-                app.draft.check_code(
-                    "without DEBUG, Django serves no uploads: add a view for MEDIA_URL",
-                );
-            }
-        }
-        _ => {}
+    let variable = first_read_by(&statements);
+    if let Some(variable) = &variable
+        && variable.contains("DEBUG")
+        && (is_plain || is_on_by_default)
+    {
+        let off = if statements.contains("int(") { "0" } else { "False" };
+        app.web.set(variable, if is_plain { "" } else { off });
     }
+
+    let may_be_on = matches("^DEBUG *= *True", &statements);
+    let warning = if app.is_scripted() { "" } else { "VISITORS SEE YOUR CODE: " };
+    if may_be_on && !app.is_scripted() && variable.is_none() && !statements.contains("False") {
+        app.draft.check_code(format!("{warning}the settings have DEBUG = True"));
+    } else if may_be_on && let Some(switch) = switch_of_files(app, settings) {
+        app.draft.check_code(format!(
+            "{warning}{CHOOSES_SETTINGS}{switch}, and one is for development: give that variable \
+             its value for production"
+        ));
+    }
+
+    // Which file runs, and what an expression gives, shows only when the application starts.
+    let is_off =
+        matches(r"\A(DEBUG *= *False)?\s*\z", &statements) && !settings.text.contains("import *");
+    if app.is_scripted() && !is_off {
+        overrides.push("DEBUG = False");
+        if may_be_on && stores_uploads(app) {
+            app.draft
+                .check_code("without DEBUG, Django serves no uploads: add a view for MEDIA_URL");
+        }
+    }
+}
+
+/// The variable by which the settings import one file or another, unless it has a value.
+fn switch_of_files(app: &App<'_>, settings: &Settings) -> Option<String> {
+    let condition = capture(r"^if (.*):\s+from [\w.]+ import \*", &settings.text)?;
+    let of_constant =
+        || first_read_by(&settings.statements(&capture(r"\A(?:not )?(\w+)", &condition)?));
+    let name = first_read_by(&format!(" {condition}")).or_else(of_constant)?;
+    app.value_of(&name).is_none().then_some(name)
+}
+
+/// Anybody who can read the repository could forge a session with a key that is written there.
+fn replace_key(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&str>) {
+    let statements = settings.statements("SECRET_KEY");
+    let is_written = matches(r#"^ *SECRET_KEY\b[^=\n]*= *\(?\s*[rbu]?["']"#, &statements);
+    let variable = match first_read_by(&statements) {
+        _ if is_written && app.is_scripted() => {
+            overrides.push(r#"SECRET_KEY = os.environ["SECRET_KEY"]"#);
+            "SECRET_KEY".to_owned()
+        }
+        None if is_written => {
+            return app.draft.check_code(
+                "THE SECRET_KEY IS IN GIT, so its readers can forge sessions: let the settings \
+                 read it from the variable SECRET_KEY, and make that a secret",
+            );
+        }
+        // A variable with a usual name is generated in every language.
+        Some(name) if is_secret_name(&name) && !is_own_key(&name) => name,
+        _ => return,
+    };
+    app.web.set_secret(&variable, app.draft.secrets.add(&variable, Source::Random));
 }
 
 fn allow_hosts(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&str>) {
@@ -268,8 +316,10 @@ fn write_overrides(app: &mut App<'_>, settings: &Settings, overrides: &[&str]) {
     overrides.iter().for_each(|line| app.run(*line));
     app.run("END");
     app.web.set("DJANGO_SETTINGS_MODULE", OVERRIDES);
-    app.draft
-        .check(format!("build.run adds {OVERRIDES}.py, which overrides some of your settings"));
+    let mut names = captures(r"^ *([A-Z_]+)\S* = ", &overrides.join("\n"));
+    names.dedup();
+    let names = names.join(", ");
+    app.draft.check(format!("build.run adds {OVERRIDES}.py, which overrides {names}"));
 }
 
 /// Keeps the SQLite file, unless the application got a database server.
