@@ -23,7 +23,8 @@ pub struct HazardArgs {
 }
 
 impl HazardArgs {
-    fn allows(&self, kind: HazardKind) -> bool {
+    /// Whether the user accepts hazards of `kind`.
+    pub fn allows(&self, kind: HazardKind) -> bool {
         match kind {
             HazardKind::Debug => self.allow_debug,
             HazardKind::NoFsync => self.allow_no_fsync,
@@ -74,7 +75,7 @@ fn advice(kind: HazardKind) -> &'static str {
             "A crash of the machine can then destroy the data. Remove the setting."
         }
         HazardKind::LeftOut => {
-            "Add the service, or delete its comment if the project runs without it."
+            "If the project runs without it, delete its comment in swell.toml. If not, add it."
         }
     }
 }

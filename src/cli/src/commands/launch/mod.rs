@@ -136,7 +136,7 @@ pub async fn run(context: &Context, args: LaunchArgs) -> Result<Exit> {
     let release = push(context, client, &remote, &place, &deploy)?;
     let report = release.deploy().await?;
     let checked = if args.no_check { None } else { Some(&edited) };
-    let exit = finish(context, client, &place, report, order, checked).await?;
+    let exit = finish(context, client, &place, report, order, checked, &args.hazards).await?;
     if exit == Exit::Done {
         let is_automatic = deploy.is_automatic_for(&tree.branch) || deploy.follows.is_some();
         let command = if is_automatic {
@@ -265,6 +265,7 @@ async fn finish(
     report: Report,
     order: Option<Order>,
     checked: Option<&GivenVariables>,
+    hazards: &HazardArgs,
 ) -> Result<Exit> {
     let Place { repository, pipeline, environment, .. } = place;
     let exit = report.exit();
@@ -298,7 +299,9 @@ async fn finish(
     let mut lines = Vec::new();
     if let Some(GivenVariables { file, published, .. }) = checked {
         let published = if place.has_pipeline { published.as_deref() } else { None };
-        let pages = FrontPages { context, place, file, published, addresses: &addresses.view };
+        let allows_debug = hazards.allows(swell_init::HazardKind::Debug);
+        let addresses = &addresses.view;
+        let pages = FrontPages { context, place, file, published, addresses, allows_debug };
         let seen = context.interrupt.cancelable(pages.check()).await;
         lines = seen.inspect_err(|_| context.output.progress(text.trim_end()))?;
     }

@@ -8,7 +8,7 @@ use std::{net::IpAddr, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use self::visit::{Fault, Seen, gateway_refusal, visit};
+use self::visit::{Fault, Seen, gateway_refusal, shows_debug_page, visit};
 use super::{address::lookup, place::Place};
 use crate::{
     context::Context,
@@ -42,6 +42,8 @@ pub struct FrontPages<'a> {
     /// The service that this launch has published, and that an earlier release had internal.
     pub published: Option<&'a str>,
     pub addresses: &'a AddressesView,
+    /// Whether the user accepts a debug mode.
+    pub allows_debug: bool,
 }
 
 impl FrontPages<'_> {
@@ -135,6 +137,14 @@ impl FrontPages<'_> {
                  stopped, which takes 10 minutes unless swell.toml sets `keep_warm`"
             ));
             return Ok(None);
+        }
+        if !self.allows_debug && shows_debug_page(&visitor, url).await {
+            let detail = format!(
+                "{name} is deployed and public, but runs in a debug mode: {url} shows visitors an \
+                 error page for developers"
+            );
+            return Err(Failure::new(Exit::Failed, "hazards", detail)
+                .hint("turn that off and launch again, or accept it with --allow-debug"));
         }
         Ok(Some(match seen.map_err(|fault| self.failure_of(name, url, address, fault))? {
             Seen::Page { status: 404, .. } if service.files.is_some() => {

@@ -34,6 +34,17 @@ const HOST_REFUSALS: [&str; 10] = [
     "trusted domain",
 ];
 
+/// A path that no application has.
+const MISSING_PATH: &str = "/swell-launch-missing/";
+/// Words of the error pages that Django, Rails, Flask, Symfony and Phoenix have for developers.
+const DEBUG_PAGES: [&str; 5] = [
+    "<code>DEBUG = True</code>",
+    "Rails.root:",
+    "Werkzeug Debugger",
+    "Symfony Exception",
+    "Phoenix.Router.NoRouteError",
+];
+
 /// Why users do not get the page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
@@ -104,6 +115,17 @@ pub async fn visit(visitor: &Visitor, start: &Url) -> Result<Seen, Fault> {
         }
     }
     Err(Fault::EndlessRedirects)
+}
+
+/// Whether the site at `start` answers a missing path with a page that is meant for its developers.
+pub async fn shows_debug_page(visitor: &Visitor, start: &Url) -> bool {
+    let Ok(url) = start.join(MISSING_PATH) else { return false };
+    let page = visitor.get(&url, Visit { bytes_max: PAGE_BYTES_MAX, ..Visit::default() }).await;
+    page.is_ok_and(|page| is_debug_page(&page))
+}
+
+fn is_debug_page(page: &Page) -> bool {
+    page.status >= 400 && DEBUG_PAGES.iter().any(|words| page.body.contains(words))
 }
 
 /// Whether `url` comes from an example of settings, or names a service as only its neighbors do.
@@ -274,6 +296,15 @@ mod tests {
             fault(404, "content-type: application/problem+json", unrouted).await,
             Fault::NotReached(_)
         ));
+    }
+
+    #[test]
+    fn error_page_for_developers_is_recognized_but_an_article_about_one_is_not() {
+        let page = |status, body: &str| Page { status, body: body.to_owned(), ..Page::default() };
+        let of_django = "<p>This is shown for <code>DEBUG = True</code></p>";
+        assert!(is_debug_page(&page(404, of_django)));
+        assert!(!is_debug_page(&page(200, of_django)));
+        assert!(!is_debug_page(&page(404, "<h1>Not Found</h1>")));
     }
 
     #[tokio::test]
