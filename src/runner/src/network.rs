@@ -190,7 +190,9 @@ fn refusal(entry: &EgressEntry, package_hosts: &PackageHosts) -> Option<String> 
         EgressOutcome::ProtectedAddress => {
             "is the runner's machine, a server or a metadata service, so `allow` under the runner's [network] must have its IP:PORT"
         }
-        EgressOutcome::Unreachable => "has no address, or did not answer the runner",
+        EgressOutcome::Unreachable => {
+            "has no address, or did not answer the runner: check the runner's DNS and firewall, or download from a mirror"
+        }
         EgressOutcome::ProxyFailed => {
             "was not reached through the runner's proxy, which is down or refuses CONNECT to it"
         }

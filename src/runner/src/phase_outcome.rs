@@ -41,8 +41,13 @@ const TAR_OWNER: &str = "Cannot change ownership to uid";
 pub(super) const TAR_OWNER_HINT: &str = "a build has users and groups with ids up to 65534, and an \
     archive has a larger one: unpack it with `tar --no-same-owner`";
 
-/// What pip prints before the output of a program that failed. That output has the cause.
-const PIP_HEADING: &str = "error: subprocess-exited-with-error";
+/// What pip and npm print before the output of a program that failed. That output has the cause.
+const HEADINGS: [&str; 4] = [
+    "error: subprocess-exited-with-error",
+    "npm error code ",
+    "npm error path ",
+    "npm error command ",
+];
 
 /// The script and the limits of a phase.
 #[derive(Debug, Clone, Copy)]
@@ -216,12 +221,17 @@ fn hint_of_exit(outcome: &Outcome, phase: Phase, output: &str) -> String {
         _ if UNTRUSTED.iter().any(|words| output.contains(words)) => {
             "it does not trust a host's certificate: if your site has its own authority, name it in the runner's [network].ca_file"
         }
-        _ => match first_cause(&output.replace(PIP_HEADING, "")) {
+        _ => match first_cause(&without_headings(output)) {
             Some(cause) => return format!("its output says: {cause}"),
             None => "the phase's last output says why",
         },
     };
     general.to_owned()
+}
+
+fn without_headings(output: &str) -> String {
+    let is_heading = |line: &&str| HEADINGS.iter().any(|heading| line.contains(heading));
+    output.split_inclusive('\n').filter(|line| !is_heading(line)).collect()
 }
 
 /// Whether a line with one of `words` has the kernel's answer to an id that the container lacks.
@@ -424,8 +434,12 @@ mod tests {
     }
 
     #[test]
-    fn hint_names_the_cause_below_the_heading_of_pip() {
-        let output = format!("  {PIP_HEADING}\n      Error: pg_config executable not found.\n");
+    fn hint_names_the_cause_below_the_heading_of_pip_or_npm() {
+        let of_npm = "npm error code 1\nnpm error command failed\nnpm error no compiler\n";
+        let hint = hint_of_exit(&Outcome::Exited(1), Phase::Build, of_npm);
+        assert_eq!(hint, "its output says: npm error no compiler");
+
+        let output = format!("  {}\n      Error: pg_config executable not found.\n", HEADINGS[0]);
         let hint = hint_of_exit(&Outcome::Exited(1), Phase::Build, &output);
         assert_eq!(hint, "its output says: Error: pg_config executable not found.");
     }

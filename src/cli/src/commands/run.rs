@@ -18,10 +18,12 @@ use crate::{
     input::{parse, parse_optional},
 };
 use swell_api::{
+    open::Open,
     request::Why,
     rollout::task::{CreateTask, TaskInput, TaskView, TerminalSize},
 };
 use swell_client::{Answer, Client, api};
+use swell_pipeline_file::{PipelineFile, Task};
 use swell_records::task::TaskState;
 use swell_values::units::Millis;
 use swell_wire::task::messages::INPUT_BYTES_MAX;
@@ -106,6 +108,9 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
         context.output.error_line(format!("{id}: {}", task.summary));
     }
     if task.state != TaskState::Succeeded {
+        if request.service.is_none() && request.task.is_none() {
+            explain_missing_program(context, &client, &task).await;
+        }
         return Ok(Exit::Failed);
     }
     // Redirected output may be a dump, which must not pass for a whole one.
@@ -116,6 +121,28 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
         return Err(Failure::new(Exit::Failed, "output_dropped", detail).hint(hint));
     }
     Ok(Exit::Done)
+}
+
+/// A program may be missing only because the command ran in another service than the user meant.
+async fn explain_missing_program(context: &Context, client: &Client, task: &TaskView) {
+    let is_missing = task.exit_status == Some(127) || task.summary.contains("is not in PATH");
+    if is_missing
+        && let Ok(release) = client.send(api::get_release(&task.release)).await
+        && let Some(Open::Known(file)) = release.view.file
+        && let Some(advice) = other_services(&file)
+    {
+        context.output.error_line(format!("  hint: {advice}"));
+    }
+}
+
+/// Names the service in which a command runs by default, if `file` has others.
+fn other_services(file: &PipelineFile) -> Option<String> {
+    let task = Task::of(Vec::new());
+    let used = file.service_of_task(&task)?;
+    let others = file.service.keys().filter(|name| *name != used);
+    let options = Vec::from_iter(others.map(|name| format!("`--service {name}`"))).join(" or ");
+    (!options.is_empty())
+        .then(|| format!("it ran in the service {used}; for another, add {options}"))
 }
 
 fn size_of_terminal() -> TerminalSize {
@@ -223,5 +250,22 @@ impl Drop for RawTerminal {
         if let Some(before) = &self.0 {
             tcsetattr(io::stdin(), SetArg::TCSANOW, before).ok();
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_program_names_the_service_that_lacks_it_and_the_others() {
+        let section = |name| format!("[service.{name}]\nimage = 'a'\nports.http = 'auto'\n");
+        let advice = |text: String| other_services(&PipelineFile::parse(&text).unwrap());
+        assert_eq!(
+            advice(section("nginx") + &section("web")).unwrap(),
+            "it ran in the service nginx; for another, add `--service web`"
+        );
+        assert_eq!(advice(section("web")), None);
     }
 }
