@@ -157,8 +157,8 @@ pub fn start_timeout(period_ms: u64) -> Option<String> {
     if period_ms > START_TIMEOUT_MS { timeout(limit) } else { None }
 }
 
-/// Gives `proxy` as much time to start as the service `behind` it, which answers its probes.
-pub fn wait_for(draft: &mut Draft, proxy: &str, behind: &str) {
+/// Gives the service `name` as much time to start as `needed`, without which its probes may fail.
+pub fn wait_for(draft: &mut Draft, name: &str, needed: &str) {
     const KEY: &str = "health.start_timeout";
     let milliseconds = |service: &Service| {
         let text = service.other.get(KEY)?.trim_matches('"');
@@ -167,9 +167,9 @@ pub fn wait_for(draft: &mut Draft, proxy: &str, behind: &str) {
             .iter()
             .find_map(|(unit, size)| Some(text.strip_suffix(unit)?.parse::<u64>().ok()? * size))
     };
-    let both = draft.services.iter().filter(|it| it.name == proxy || it.name == behind);
+    let both = draft.services.iter().filter(|it| it.name == name || it.name == needed);
     let longest = both.filter_map(milliseconds).fold(FIRST_START_MS, u64::max);
-    if let Some(service) = draft.services.iter_mut().find(|it| it.name == proxy) {
+    if let Some(service) = draft.services.iter_mut().find(|it| it.name == name) {
         service.other.extend(timeout(longest).map(|limit| (KEY, limit)));
     }
 }

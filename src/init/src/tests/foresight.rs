@@ -168,3 +168,14 @@ server { location / { proxy_pass http://web:8000; } location /a { deny all; } }"
         assert!(front.contains(&format!("health.start_timeout = \"{limit}\"")), "{shown}");
     }
 }
+
+#[test]
+fn service_that_waited_for_another_has_as_long_to_start() {
+    let files = "
+-- compose.yaml
+services:
+  web: { image: a, ports: [80], healthcheck: { start_period: 5m } }
+  jobs: { image: a, command: work, depends_on: { web: { condition: service_healthy } } }";
+    assert_eq!(shown(files).matches("start_timeout = \"390s\"").count(), 2);
+    assert_eq!(shown(&files.replace("_healthy", "_started")).matches("start_timeout").count(), 1);
+}

@@ -96,6 +96,7 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
             format!("{origin}: none of its services keeps running"),
         ));
     }
+    converter.wait_for_dependencies(&mut draft);
     converter.add_tasks(&mut draft);
     converter.add_declared(project, &mut draft, main);
     converter.add_habits(&mut draft, main);
@@ -366,6 +367,19 @@ impl Converter<'_> {
         for (name, why) in &hidden {
             if let Hidden::Behind(proxy) = why {
                 listening::wait_for(draft, &name_from(proxy), name);
+            }
+        }
+    }
+
+    /// All services start at once. So one that Compose held back until another was healthy needs
+    /// that time too.
+    fn wait_for_dependencies(&self, draft: &mut Draft) {
+        for entry in self.entries {
+            let is_awaited = |it: &&Entry<'_>| entry.dependency(it.name) == Some("service_healthy");
+            for other in self.entries.iter().filter(is_awaited).map(|it| name_from(it.name)) {
+                if draft.services.iter().any(|service| service.name == other) {
+                    listening::wait_for(draft, &name_from(entry.name), &other);
+                }
             }
         }
     }
