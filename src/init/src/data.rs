@@ -80,7 +80,7 @@ pub fn keep_selected_sqlite(
     };
     let Some((name, path)) = values.iter().find(names_file) else {
         return draft.check(format!(
-            "{selector} selects SQLite: EACH DEPLOY LOSES its file unless `data` names the directory"
+            "{selector} selects SQLite: EACH DEPLOY LOSES its file unless `data` names its folder"
         ));
     };
     let covers = |kept: &String| {
