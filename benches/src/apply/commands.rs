@@ -141,12 +141,12 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
     ("record 100 reports", Growth::None, |world| ok(world.healthy(0..100, AssignedBy::Change)?)),
     ("record elapsed time", Growth::None, |world| {
         let rollout = world.rollout;
-        let targets_assigned = world.head()?.targets_assigned();
+        let clock_starts = world.head()?.clock_starts();
         ok(RolloutAction::RecordElapsed {
             rollout,
             wave: 0,
             step: 0,
-            targets_assigned,
+            clock_starts,
             elapsed: Millis(5000),
         })
     }),

@@ -160,7 +160,7 @@ async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
                 rollout,
                 wave: 0,
                 step: 0,
-                targets_assigned: 2,
+                clock_starts: 2,
                 elapsed,
             })
             .await;

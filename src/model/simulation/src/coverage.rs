@@ -104,6 +104,7 @@ pub const HAPPENINGS: &[&str] = &[
     "server fell silent",
     "service scaled",
     "settings changed",
+    "several images built",
     "stragglers caught up",
     "stray file discarded with consent",
     "target cordoned",

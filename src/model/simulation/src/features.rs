@@ -37,7 +37,7 @@ pub enum Feature {
     Images,
     /// People back the cluster up, and restore it.
     Restore,
-    /// Domains, maintenance pages and flags.
+    /// Domains, published ports, maintenance pages and flags.
     Sites,
     /// People rename and remove pipelines, environments and targets.
     Renames,

@@ -103,6 +103,8 @@ pub enum FailureKind {
     WalLost,
     /// The target is not connected, or its agent is too old.
     Unreachable,
+    /// The target does not have the data that is bound to it.
+    NoData,
     Other,
 }
 

@@ -92,9 +92,9 @@ pub enum RolloutAction {
         wave: u32,
         /// The step of that wave.
         step: u32,
-        /// Number of assignments so far (`rollout::RolloutHead::targets_assigned`). It
-        /// identifies the batch, since the time restarts with each batch.
-        targets_assigned: u64,
+        /// [`RolloutHead::clock_starts`], which tells the batches and tries of a step apart.
+        #[serde(rename = "targets_assigned")]
+        clock_starts: u64,
         /// Total time at this step.
         elapsed: Millis,
     },
@@ -202,7 +202,7 @@ impl RolloutHead {
     pub fn watched_for(&self, elapsed: Millis) -> RolloutAction {
         let wave = self.wave;
         let step = self.step;
-        let targets_assigned = self.targets_assigned();
-        RolloutAction::RecordElapsed { rollout: self.id, wave, step, targets_assigned, elapsed }
+        let clock_starts = self.clock_starts();
+        RolloutAction::RecordElapsed { rollout: self.id, wave, step, clock_starts, elapsed }
     }
 }

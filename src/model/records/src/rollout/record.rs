@@ -163,9 +163,10 @@ impl RolloutHead {
         DeploymentId::new(&self.pipeline, &self.environment)
     }
 
-    /// Number of assignments that the rollout has made, including reverts. Grows with every batch.
-    pub fn targets_assigned(&self) -> u64 {
-        self.counts.changed + self.counts.reverted
+    /// A number that grows whenever the time of a step starts over: with every batch of changes or
+    /// reverts, and with every interruption.
+    pub fn clock_starts(&self) -> u64 {
+        self.counts.changed + self.counts.reverted + u64::from(self.clearance.interruptions)
     }
 
     /// The minimum duration of the current step.

@@ -15,9 +15,7 @@ pub struct Stage {
     state: RolloutState,
     wave: u32,
     step: u32,
-    targets_assigned: u64,
-    repeats: Option<u32>,
-    interruptions: u32,
+    clock_starts: u64,
     paused_at: Option<Timestamp>,
 }
 
@@ -28,9 +26,7 @@ impl Stage {
             state: rollout.state,
             wave: rollout.wave,
             step: rollout.step,
-            targets_assigned: rollout.targets_assigned(),
-            repeats: rollout.clearance.repeats,
-            interruptions: rollout.clearance.interruptions,
+            clock_starts: rollout.clock_starts(),
             paused_at: rollout.paused.as_ref().map(|pause| pause.at),
         }
     }
@@ -201,7 +197,7 @@ mod tests {
             rollout,
             wave: 0,
             step: 0,
-            targets_assigned: 0,
+            clock_starts: 0,
             elapsed,
         };
         assert_eq!(clock.due_record(&head, elapsed, due), Some(record));

@@ -653,7 +653,7 @@ impl Workload {
     }
 
     /// Repeats the last report, even if nothing changed.
-    pub(super) fn repeat(&mut self) {
+    pub fn repeat(&mut self) {
         self.is_unsaid = true;
         self.said = None;
     }

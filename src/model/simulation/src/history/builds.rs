@@ -198,23 +198,21 @@ impl History {
     }
 
     fn succeed(&mut self, build: &Build, attempt: u32) -> Step {
-        let image =
-            if self.has(Feature::Images) { self.record_image(build, attempt)? } else { None };
-        let origin = if image.is_some() { Origin::Dockerfile } else { Origin::Script };
+        let has_base = self.has(Feature::Images) && self.has_base(&build.pipeline);
+        let origin = if has_base { Origin::Dockerfile } else { Origin::Script };
+        let file = self.draw_file(&build.pipeline, origin);
+        let images = self.record_images(build, attempt, &file)?;
         let number = u8::from_str_radix(&build.commit.as_str()[38..], 16).unwrap();
         let succeed = BuildAction::Succeed {
             build: build.id,
             attempt,
             artifact: artifact(number),
-            file: Box::new(self.draw_file(&build.pipeline, origin)),
+            file: Box::new(file),
             log: None,
         };
 
         self.lead(succeed)?;
         self.remember_release(&build.pipeline, build.id);
-        match image {
-            Some(image) => self.check_built_image(build.id, &image),
-            None => Ok(()),
-        }
+        if has_base { self.check_built_images(build.id, &images) } else { Ok(()) }
     }
 }

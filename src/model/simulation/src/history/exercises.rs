@@ -41,6 +41,9 @@ impl History {
             self.move_to_free_target(&self.healthy_deployments())?;
             self.let_snapshots_age()?;
         }
+        if self.has(Feature::Protection) && self.random.chance(30) {
+            self.promote_from_staging()?;
+        }
         if self.has(Feature::LargeReleases) && (self.plant.is_some() || self.random.chance(3)) {
             self.crowd_the_targets()?;
         }

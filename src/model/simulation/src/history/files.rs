@@ -90,6 +90,9 @@ impl History {
         text += &self.web_section(start, ports);
         if self.has(Feature::Placement) || self.has_accessory(pipeline) {
             text += "[service.jobs]\ncommand = ['bin/jobs']\n";
+            if origin == Origin::Dockerfile && self.random.chance(50) {
+                text += "build = 'jobs'\n";
+            }
             text += &self.placement_keys();
         }
         if self.has_data(pipeline) {
@@ -158,6 +161,9 @@ impl History {
             .to_owned();
         if self.random.chance(20) && !self.is_settling {
             writeln!(text, "select.disk = '{}'", DISKS[self.random.below(2)]).unwrap();
+        }
+        if self.has(Feature::Sites) && !self.is_settling && self.random.chance(40) {
+            text += "network = 'private'\npublish = ['2222:22']\n";
         }
         if !self.data_grows || !self.is_settling && self.random.chance(65) {
             writeln!(text, "instances = {}", self.draw_count_with_data()).unwrap();

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swell_pipeline_file::BuiltImage;
+use swell_pipeline_file::{BuiltImage, MAIN_IMAGE, PipelineFile};
 use swell_records::{
     build::{Build, BuildAction},
     image::ImageAction,
@@ -96,12 +96,16 @@ impl History {
 
     fn configure_registry(&mut self) -> Step {
         let host = PackageHost::Public;
+        let set_host = RegistryAction::SetPackageHost { host: host.clone(), env: BTreeMap::new() };
         let action = match self.random.below(6) {
             0 | 1 => RegistryAction::Set(registry()),
             2 => RegistryAction::Adopt(registry()),
             3 => RegistryAction::Remove { host: REGISTRY.into() },
-            4 => RegistryAction::SetPackageHost { host, env: BTreeMap::new() },
-            _ => RegistryAction::RemovePackageHost { host },
+            4 => set_host,
+            _ => {
+                self.person(set_host)?;
+                RegistryAction::RemovePackageHost { host }
+            }
         };
         self.person(action).map(drop)
     }
@@ -166,15 +170,22 @@ impl History {
         Ok(())
     }
 
-    /// Lets the live attempt of `build` record an image, and an attempt that was lost try the same.
-    /// Returns the live attempt's image. `None` if there is no base to build on.
-    pub(super) fn record_image(
+    /// Whether `pipeline` has the base that its Dockerfiles need.
+    pub(super) fn has_base(&self, pipeline: &PipelineName) -> bool {
+        self.found(pipeline, BASES[0]).is_some()
+    }
+
+    /// Lets the live attempt of `build` record each image of `file`, and an attempt that was lost
+    /// try the same. Returns the live attempt's images by name.
+    pub(super) fn record_images(
         &mut self,
         build: &Build,
         attempt: u32,
-    ) -> Result<Option<Image>, String> {
-        let Some(base) = self.found(&build.pipeline, BASES[0]) else { return Ok(None) };
-        let record = |attempt: u32, image: &Image| {
+        file: &PipelineFile,
+    ) -> Result<BTreeMap<String, Image>, String> {
+        let mut images = BTreeMap::new();
+        let Some(base) = self.found(&build.pipeline, BASES[0]) else { return Ok(images) };
+        let record = |attempt: u32, product: &str, image: &Image| {
             let bases = [(name(BASES[0]), base.digest)].into();
             let built =
                 BuiltImage { image: image.clone().into(), configuration: "{}".into(), bases };
@@ -182,29 +193,39 @@ impl History {
                 build: build.id,
                 attempt,
                 built: Box::new(built),
-                name: String::new(),
+                name: product.to_owned(),
             }
         };
 
-        let image = self.image(base.layers.clone());
-        self.server_says(record(attempt, &image))?;
-        if attempt > 1 {
-            let stale = self.image(base.layers.clone());
-            self.server_says(record(attempt - 1, &stale))?;
+        for product in file.products().into_keys() {
+            let image = self.image(base.layers.clone());
+            self.server_says(record(attempt, &product, &image))?;
+            if attempt > 1 {
+                let stale = self.image(base.layers.clone());
+                self.server_says(record(attempt - 1, &product, &stale))?;
+            }
+            images.insert(product, image);
         }
-        if self.faults && self.random.chance(20) {
+        if !images.is_empty() && self.faults && self.random.chance(20) {
             self.import_or_remove_image()?;
         }
-        Ok(Some(image))
+        Ok(images)
     }
 
-    /// The release of a Dockerfile runs the image that its last attempt built.
-    pub(super) fn check_built_image(&mut self, build: BuildId, image: &Image) -> Step {
+    /// Each service of a release runs the image that its last attempt built for that service.
+    pub(super) fn check_built_images(
+        &mut self,
+        build: BuildId,
+        images: &BTreeMap<String, Image>,
+    ) -> Step {
         let Some(id) = self.world.get::<Build>(key(build.0)).release else { return Ok(()) };
-        self.note("image built");
+        self.note(if images.len() > 1 { "several images built" } else { "image built" });
         let release: Release = self.world.get(release_key(&id));
-        if release.file.service.values().any(|service| service.pinned.as_deref() != Some(image)) {
-            return Err(format!("images: {id} has another image than its last attempt built"));
+        for (name, service) in &release.file.service {
+            let own = images.get(name.as_str()).or(images.get(MAIN_IMAGE));
+            if service.pinned.as_deref() != own {
+                return Err(format!("images: {name} of {id} has another image than was built"));
+            }
         }
         Ok(())
     }

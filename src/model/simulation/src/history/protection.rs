@@ -3,6 +3,7 @@
 use swell_records::{
     fleet::Environment,
     protection::{FreezeWindow, Period, Promotion, Protection, ProtectionAction},
+    rollout::Purpose,
 };
 use swell_values::{
     ids::RolloutId,
@@ -48,18 +49,23 @@ impl History {
         Ok(())
     }
 
-    fn draw_protection(&mut self) -> Protection {
-        let mut protection = Protection {
-            approvals: u32::from(self.random.chance(70)),
-            uploaders: ["ada".to_owned()].into(),
-            operators: ["ada".to_owned()].into(),
-            ..Protection::default()
-        };
-        if self.random.chance(25) {
-            let healthy_for = Millis::from_secs(20);
-            protection.promotion = Some(Promotion { from: name("staging"), healthy_for });
+    /// Deploys a release to staging and to production, which takes only what is healthy in staging.
+    pub(super) fn promote_from_staging(&mut self) -> Step {
+        let protection = Protection { promotion: Some(promotion()), ..open_to_ada() };
+        let why = Some("because".to_owned());
+        self.person(ProtectionAction::Protect { environment: name("production"), protection, why })?;
+        let pipeline = self.pipelines[0].clone();
+        let Some(release) = self.push_quietly(&pipeline)? else { return Ok(()) };
+        for environment in ["staging", "production"] {
+            self.start(name(environment), release.clone(), Purpose::Deploy)?;
         }
-        protection
+        self.come_to_rest()
+    }
+
+    fn draw_protection(&mut self) -> Protection {
+        let approvals = u32::from(self.random.chance(70));
+        let promotion = self.random.chance(25).then(promotion);
+        Protection { approvals, promotion, ..open_to_ada() }
     }
 
     fn draw_window(&mut self) -> FreezeWindow {
@@ -103,4 +109,17 @@ impl History {
         }
         Ok(())
     }
+}
+
+/// A protection that lets the history's person upload and operate.
+fn open_to_ada() -> Protection {
+    Protection {
+        uploaders: ["ada".to_owned()].into(),
+        operators: ["ada".to_owned()].into(),
+        ..Protection::default()
+    }
+}
+
+fn promotion() -> Promotion {
+    Promotion { from: name("staging"), healthy_for: Millis::from_secs(20) }
 }

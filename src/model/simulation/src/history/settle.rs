@@ -10,7 +10,7 @@ use swell_records::{
 use swell_values::ids::ReleaseId;
 
 use super::{History, Step};
-use crate::state;
+use crate::{agent::Workload, state};
 
 /// The milliseconds that pass after each further round in which nothing happened. They add up to
 /// more than any deadline, so a cluster that stays idle through all of them waits for a person.
@@ -111,12 +111,20 @@ impl History {
             } else if let Some(build) = state::open_builds(&self.world.tables).first() {
                 return Err(format!("liveness: {} is still {}", build.id, build.state));
             } else {
-                return Ok(());
+                return self.report_retries();
             }
         }
         let busy = self.agents.iter().filter(|agent| agent.is_busy());
         let busy = Vec::from_iter(busy.map(|agent| (&agent.name, agent.busy_workload())));
         Err(format!("liveness: the cluster does not come to rest, and these work on: {busy:?}"))
+    }
+
+    /// A real agent never stops trying a release that fails, and its reports move the cluster's
+    /// clock. Without them, a restart would explain the failures for ever.
+    fn report_retries(&mut self) -> Step {
+        let workloads = self.agents.iter_mut().flat_map(|agent| agent.workloads.values_mut());
+        workloads.filter(|workload| workload.progress.is_failing()).for_each(Workload::repeat);
+        self.fleet()
     }
 
     /// Gives the agents, the gateways and the leader one turn each, and lets five seconds pass.

@@ -31,6 +31,20 @@ use swell_wire::{
 use super::{Check, Checks};
 use crate::{history::History, state};
 
+/// The events which say that targets have got another release.
+const ASSIGNMENTS: [EventKind; 2] =
+    [EventKind::RolloutTargetsAssigned, EventKind::RolloutTargetsReverted];
+
+/// The events with which a recall may begin or end.
+const RECALLS: [EventKind; 6] = [
+    EventKind::RolloutWithdrawn,
+    EventKind::RolloutWithdrawalEnded,
+    EventKind::RolloutReleaseKept,
+    EventKind::RolloutPaused,
+    EventKind::RolloutResumed,
+    EventKind::RolloutTrafficShifted,
+];
+
 impl Checks {
     pub(super) fn fleet(&mut self, history: &History, command: &Command) -> Check {
         let Action::Fleet(action) = &command.action else { return Ok(()) };
@@ -146,7 +160,6 @@ impl Checks {
 
     /// Notes the targets whose desired state may change with the events of a command.
     pub(super) fn note_affected(&mut self, history: &History, applied: &Applied) {
-        use EventKind::{RolloutTargetsAssigned, RolloutTargetsReverted};
         let tables = &history.world.tables;
         // An instance that has lost its place stops when its replacement serves, and a drained
         // target leaves when its last instance has stopped. The event came when the move began.
@@ -158,16 +171,20 @@ impl Checks {
             _ => false,
         });
 
+        let recalled = tables.records().filter(|one: &&Deployment| one.recall.is_some());
+        let recalled = BTreeSet::from_iter(recalled.map(Deployment::id));
+        let moves_recall = recalled != self.recalled;
+        self.recalled = recalled;
+
         for event in &applied.events {
             match &event.subject {
                 _ if event.kind.as_str().starts_with("instance.") => {}
                 Subject::Target(name) => self.affected.extend(state::target_number(tables, name)),
                 // A domain changes the addresses that services are told.
                 Subject::Environment(_) | Subject::Domain(_) => affects_all = true,
-                _ => {
-                    affects_all |= event.kind.is_rollout_transition()
-                        || matches!(event.kind, RolloutTargetsAssigned | RolloutTargetsReverted);
-                }
+                _ if event.kind.is_rollout_transition() => affects_all = true,
+                _ if ASSIGNMENTS.contains(&event.kind) => affects_all = true,
+                _ => affects_all |= moves_recall && RECALLS.contains(&event.kind),
             }
         }
         if affects_all {

@@ -36,7 +36,7 @@ use swell_values::{
     digest::Digest,
     ids::{BuildId, DeploymentId, EnvironmentName, ReleaseId, RolloutId, TargetName},
     subject::Subject,
-    units::Timestamp,
+    units::{Millis, Timestamp},
 };
 use swell_wire::desired::DesiredRelease;
 
@@ -89,6 +89,10 @@ pub struct Checks {
     waves: BTreeMap<RolloutId, Vec<RoaringBitmap>>,
     /// The baking wave and step of each rollout, and the time since which it bakes.
     baking: BTreeMap<RolloutId, ((u32, u32), Timestamp)>,
+    /// The time for which a bake had been watched when its release proved to be a fix.
+    fixes: BTreeMap<RolloutId, ((u32, u32), Millis)>,
+    /// The log index at which each running rollout's release was first recalled.
+    recalls: BTreeMap<RolloutId, u64>,
     /// The traffic weights of each rollout's new release, at the gateways of each region.
     weights: BTreeMap<RolloutId, [Weight; 3]>,
     /// The release whose rollout split the traffic and was then rolled back. The entry stays until
@@ -112,6 +116,8 @@ pub struct Checks {
     desired: BTreeMap<u32, BTreeMap<DeploymentId, DesiredRelease>>,
     /// Targets whose desired state an event may have changed since the last comparison.
     affected: BTreeSet<u32>,
+    /// The deployments that had a recall after the last command.
+    recalled: BTreeSet<DeploymentId>,
     /// Targets that were fenced at the last comparison.
     fenced: RoaringBitmap,
     /// Rollouts that changed their state with this command, and the new state.

@@ -5,7 +5,7 @@ use swell_records::{
     command::{Action, Command},
     event::EventKind,
     fleet::{
-        EnvironmentAction, FleetAction,
+        Environment, EnvironmentAction, FleetAction,
         chunk::chunk_numbers,
         observation::{AssignedBy, Progress},
     },
@@ -14,6 +14,7 @@ use swell_records::{
         Deployment, Purpose, Rollout, RolloutAction, RolloutCounts, RolloutState, Verdict,
         watch::WatchStep,
     },
+    tables::key,
 };
 use swell_rules::{
     context::Applied,
@@ -24,6 +25,7 @@ use swell_values::{
     ids::{ReleaseId, RolloutId},
     principal::Role,
     subject::Subject,
+    units::Millis,
 };
 
 use super::{Check, Checks, availability::place_of};
@@ -208,9 +210,13 @@ impl Checks {
     }
 
     /// Invariant 5: a wave passes only if each target reports that it is healthy or was accepted by
-    /// a person. The leader passes a wave only after its bake has elapsed in true time.
+    /// a person.
     fn verdict(&mut self, history: &History, command: &Command, rollout: &Rollout) -> Check {
         let id = rollout.id;
+        if let Action::Rollout(RolloutAction::PassFix { wave, step, elapsed, .. }) = command.action
+        {
+            self.fixes.insert(id, ((wave, step), elapsed));
+        }
         let Action::Rollout(RolloutAction::RecordVerdict {
             wave,
             gate,
@@ -221,19 +227,9 @@ impl Checks {
             return Ok(());
         };
 
-        if *gate == Gate::Bake {
-            let baked = self
-                .baking
-                .get(&id)
-                .map(|(_, since)| history.world.now.since(*since))
-                .unwrap_or_default();
-            let is_leader = command.principal.name == "leader";
-            return match baked < rollout.settings.bake && is_leader {
-                true => Err(format!("5: {id} baked for {baked} of {}", rollout.settings.bake)),
-                false => Ok(()),
-            };
+        if *gate == Gate::Bake && command.principal.name == "leader" {
+            return self.has_baked(history, rollout);
         }
-
         if *gate != Gate::Convergence {
             return Ok(());
         }
@@ -243,6 +239,7 @@ impl Checks {
             let runs = runs(history, rollout, *target);
             !self.said_healthy(&rollout.environment, &rollout.release, *target)
                 || runs.is_some_and(|runs| runs != rollout.release)
+                    && !self.follows_recall(history, rollout, *target)
         };
         let free = self
             .disturbances
@@ -266,6 +263,34 @@ impl Checks {
             ));
         }
         Ok(())
+    }
+
+    /// Invariant 5: the leader passes a bake only after it has elapsed in true time. The bake of a
+    /// fix ends when that has proved itself, but not before the environment's minimum.
+    fn has_baked(&self, history: &History, rollout: &Rollout) -> Check {
+        let id = rollout.id;
+        let (step, since) = self.baking.get(&id).copied().unwrap_or(((0, 0), history.world.now));
+        let mut needed = rollout.settings.bake;
+        if let Some((_, watched)) = self.fixes.get(&id).filter(|(fixed, _)| *fixed == step) {
+            let environment: Environment = history.world.get(key(rollout.environment.as_str()));
+            let least = environment.policy.min_bake.unwrap_or_default();
+            needed = needed.min(least.max(Millis(watched.0 / 1000 * 1000)));
+        }
+        let baked = history.world.now.since(since);
+        if baked < needed {
+            return Err(format!("5: {id} baked for {baked} of {needed}"));
+        }
+        Ok(())
+    }
+
+    /// Whether the agent of `target` still follows a recall of the rollout's release. A recall is
+    /// no new step, so the answer that the target gave before it counts until the next report.
+    fn follows_recall(&self, history: &History, rollout: &Rollout, target: u32) -> bool {
+        let agent = history.agents.iter().find(|agent| agent.target == Some(target));
+        let follows = agent.and_then(|agent| agent.desired.as_ref());
+        let since = self.recalls.get(&rollout.id);
+        follows.zip(since).is_some_and(|(desired, since)| desired.state_version.index >= *since)
+            && runs(history, rollout, target) == rollout.stable
     }
 
     /// Checks what must hold when a rollout enters the state `to`.

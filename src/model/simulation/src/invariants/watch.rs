@@ -20,6 +20,11 @@ impl Checks {
         for deployment in history.world.tables.records::<Deployment>() {
             withdrawal_has_an_owner(deployment)?;
             recall_has_an_owner(history, deployment)?;
+            if let Some(rollout) = deployment.rollout
+                && deployment.recall.is_some()
+            {
+                self.recalls.entry(rollout).or_insert(history.world.index);
+            }
         }
 
         let Action::Rollout(RolloutAction::Watch { rollout, step, .. }) = &command.action else {

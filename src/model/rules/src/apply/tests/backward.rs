@@ -118,7 +118,7 @@ fn in_place_rollback_gives_up_targets_only_after_the_recorded_deadline() {
         rollout: id,
         wave: 0,
         step: 0,
-        targets_assigned: 6,
+        clock_starts: 6,
         elapsed,
     };
     assert_eq!(world.refused(stale), "illegal_transition", "that was the batch before");
@@ -127,7 +127,7 @@ fn in_place_rollback_gives_up_targets_only_after_the_recorded_deadline() {
         rollout: id,
         wave: 0,
         step: 0,
-        targets_assigned: 8,
+        clock_starts: 8,
         elapsed,
     });
     assert_eq!(change(&world, id, LATE), Some(revert(id, [4])), "the disturbed zone comes first");

@@ -262,7 +262,7 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
             rollout: id,
             wave: 1,
             step: 1,
-            targets_assigned: 1,
+            clock_starts: 1,
             elapsed: Millis(1)
         }),
         "illegal_transition"
@@ -272,7 +272,7 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
         rollout: id,
         wave: 0,
         step: 1,
-        targets_assigned: 1,
+        clock_starts: 1,
         elapsed: Millis(5000),
     };
     world.ok(watched.clone());
@@ -282,7 +282,7 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
         rollout: id,
         wave: 0,
         step: 1,
-        targets_assigned: 1,
+        clock_starts: 1,
         elapsed: Millis(4000),
     };
     assert_eq!(world.refused(back), "illegal_transition");

@@ -314,14 +314,14 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
         let wave = 0;
         let step = world.rollout(id).step;
         let elapsed = Millis::from_secs(LATE);
-        let targets = world.rollout(id).targets_assigned();
+        let targets = world.rollout(id).clock_starts();
         assert_eq!(
             decide(&world, id, &all, &none, LATE).action,
             Some(RolloutAction::RecordElapsed {
                 rollout: id,
                 wave,
                 step,
-                targets_assigned: targets,
+                clock_starts: targets,
                 elapsed
             })
         );
@@ -330,7 +330,7 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
             rollout: id,
             wave,
             step,
-            targets_assigned: targets,
+            clock_starts: targets,
             elapsed,
         });
         world.ok(decide(&world, id, &all, &none, LATE).action.unwrap());

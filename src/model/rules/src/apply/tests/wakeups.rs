@@ -113,7 +113,7 @@ fn step_of_a_rollback_has_its_whole_deadline() {
         rollout: id,
         wave: 0,
         step: 0,
-        targets_assigned: 8,
+        clock_starts: 8,
         elapsed,
     };
 

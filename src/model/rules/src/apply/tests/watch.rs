@@ -2,6 +2,7 @@
 
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
+    event::EventKind,
     failing_requests::FailureRate,
     flag::{FlagAction, FlagEdit},
     fleet::{
@@ -25,7 +26,10 @@ use super::{
 };
 use crate::{
     monitoring::{diagnosis::Cause, failure_rise::Rise},
-    rollout::watch::testing::{Fault, Watcher, step_under},
+    rollout::{
+        StageClock,
+        watch::testing::{Fault, Watcher, step_under},
+    },
     testing::*,
     workload::{
         flag::watch::next_flag_step,
@@ -208,6 +212,40 @@ fn rollout_waits_for_a_withdrawal_and_then_repeats_its_bake() {
     assert_eq!(deploy.head().step, bake);
     assert_eq!(deploy.head().pending, [Gate::Analysis]);
     assert_eq!(deploy.traffic(), "5%");
+}
+
+#[test]
+fn wait_for_the_targets_after_a_withdrawal_does_not_count_as_bake() {
+    let mut deploy = canary("");
+    steps(&mut deploy, Fault::Outage, 2);
+    let end = step_under(&deploy.world.tables, &deploy.world.deployment(), Fault::Outage);
+    deploy.world.ok(end.unwrap());
+    let mut clock = StageClock::default();
+    clock.elapsed(&deploy.head(), Millis(0));
+    let late = deploy.head().watched_for(clock.elapsed(&deploy.head(), Millis(60_000)));
+
+    settle(&mut deploy);
+    assert_eq!(deploy.head().gate, Gate::Bake);
+    assert_eq!(clock.elapsed(&deploy.head(), Millis(60_000)), Millis(0));
+    assert_eq!(deploy.world.refused(late), "illegal_transition");
+}
+
+#[test]
+fn time_from_before_a_suspicion_does_not_count_toward_the_repeated_bake() {
+    let mut deploy = canary("");
+    let late = deploy.head().watched_for(Millis(9000));
+    deploy.verdict(Gate::Analysis, Verdict::Suspect).unwrap();
+    deploy.world.ok(RolloutAction::Resume { rollout: deploy.id });
+    assert_eq!(deploy.world.refused(late), "illegal_transition");
+}
+
+#[test]
+fn event_says_that_a_withdrawal_stops_the_instances() {
+    let mut deploy = completed(4, "");
+    steps(&mut deploy, Fault::Leak, 1);
+    let deepen = step_under(&deploy.world.tables, &deploy.world.deployment(), Fault::Leak);
+    let applied = deploy.world.ok(deepen.unwrap());
+    assert_eq!(applied.events[0].kind, EventKind::RolloutTargetsReverted);
 }
 
 #[test]

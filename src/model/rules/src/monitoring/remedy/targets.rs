@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    data::Volume,
+    data::{FailureKind, Volume},
     fleet::existing_of,
     fleet::{Target, TargetByName, connected_of, cordoned_of, lost_of, members, selected},
     placement::{BoundData, MovedData},
@@ -90,13 +90,23 @@ pub(super) fn transfer_to<T: ReadTables>(
         }
         let name = volume.name(tables)?;
         let to = to.cloned();
-        if from.is_some() && !connected_of(tables, &home)?.is_empty() {
+        if from.is_some() && !connected_of(tables, &home)?.is_empty() && !lacks_data(&volume) {
             return Ok(Some(DataRemedy::Move { volume: name, to }.into()));
         }
         let has_snapshot = volume.own().next().is_some();
         return Ok(has_snapshot.then(|| DataRemedy::Restore { volume: name, to }.into()));
     }
     Ok(None)
+}
+
+/// Whether a move has found the volume's target without the data, and no snapshot has since found
+/// any. The same move would fail again.
+fn lacks_data(volume: &Volume) -> bool {
+    volume.transfer.as_ref().is_some_and(|last| {
+        last.failure.as_ref().is_some_and(|failure| failure.kind == FailureKind::NoData)
+            && last.from == volume.home
+            && volume.own().all(|snapshot| snapshot.number < last.number)
+    })
 }
 
 /// Like [`put_data`], for data that needs a new home. `from` is None if its target was removed.

@@ -129,6 +129,7 @@ pub(super) fn replace_canary<T: Tables>(
 
     canary::move_to_first_wave(&mut rollout.plan, target);
     rollout.clearance.repeats = None;
+    rollout.clearance.interruptions += 1;
     let steps = rollout.plan.waves.iter().flat_map(|wave| &wave.steps);
     rollout.step = steps.take_while(|step| step.gate != Gate::Convergence).count() as u32;
     begin_wave(context, rollout)
@@ -141,11 +142,11 @@ pub(crate) fn record_elapsed<T: Tables>(
     id: RolloutId,
     wave: u32,
     step: u32,
-    targets: u64,
+    clock_starts: u64,
     elapsed: Millis,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open_head(context, id, RefusedStep::Watch)?;
-    if (rollout.wave, rollout.step, rollout.targets_assigned()) != (wave, step, targets)
+    if (rollout.wave, rollout.step, rollout.clock_starts()) != (wave, step, clock_starts)
         || elapsed < rollout.elapsed
     {
         return Err(illegal(&rollout, RefusedStep::WatchAnother));
@@ -331,6 +332,7 @@ fn repeat_step<T: Tables>(
     if matches!(rollout.gate, Gate::Before | Gate::After) {
         // The step's task may change data, so it keeps running.
         rollout.elapsed = Millis(0);
+        rollout.clearance.interruptions += 1;
         return save(context, rollout);
     }
     restart_step(context, rollout)
@@ -349,7 +351,7 @@ fn restart_step<T: Tables>(
     let must_recover =
         rollout.gate == Gate::Bake && rollout.settings.unsplit.is_none() && !unhealthy.is_empty();
     if !is_recalled && !must_recover && !rollout.is_interrupted() {
-        return begin_step(context, rollout);
+        return begin_step_again(context, rollout);
     }
 
     if is_recalled && deployment.withdrawal().is_none() {
@@ -549,7 +551,7 @@ fn pass<T: Tables>(
     mut rollout: Rollout,
 ) -> Result<Subject, RuleError> {
     if rollout.is_interrupted() {
-        return begin_step(context, rollout);
+        return begin_step_again(context, rollout);
     }
     rollout.clearance.repeats = None;
     if !rollout.is_last_step() {
@@ -586,6 +588,15 @@ fn begin_wave<T: Tables>(
         .event(Subject::Rollout(rollout.id), EventKind::RolloutWaveStarted)
         .data(DataKey::Wave, rollout.wave + 1)
         .data(DataKey::Waves, rollout.plan.waves.len());
+    begin_step(context, rollout)
+}
+
+/// Begins the step that `rollout` is already in. No time from before counts toward it.
+fn begin_step_again<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: Rollout,
+) -> Result<Subject, RuleError> {
+    rollout.clearance.interruptions += 1;
     begin_step(context, rollout)
 }
 

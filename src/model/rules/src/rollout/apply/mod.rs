@@ -121,9 +121,9 @@ pub(crate) fn apply<T: Tables>(
             rollout,
             wave,
             step,
-            targets_assigned: targets,
+            clock_starts,
             elapsed,
-        } => forward::record_elapsed(context, *rollout, *wave, *step, *targets, *elapsed),
+        } => forward::record_elapsed(context, *rollout, *wave, *step, *clock_starts, *elapsed),
         RolloutAction::RecordVerdict { rollout, wave, step, gate, verdict, evidence } => {
             let position = forward::GatePosition { wave: *wave, step: *step, gate: *gate };
             forward::record_verdict(context, *rollout, position, *verdict, evidence)?;

@@ -49,10 +49,7 @@ pub(super) fn apply<T: Tables>(
     match (step.clone(), watched.watch.phase) {
         (WatchStep::Withdraw(withdrawal), _) => watched.withdraw(context, withdrawal)?,
         (WatchStep::Deepen, WatchPhase::Withdrawn(withdrawal)) => {
-            let depth = Depth::Instances;
-            watched.watch.phase = WatchPhase::Withdrawn(Withdrawal { depth, ..withdrawal });
-            recall(context, &mut watched.deployment, &watched.rollout)?;
-            watched.store(context)?;
+            watched.deepen(context, withdrawal)?;
         }
         (WatchStep::Return(finding), WatchPhase::Withdrawn(withdrawal)) => {
             watched.end_withdrawal(context)?;
@@ -195,6 +192,19 @@ impl Watched {
             interrupt(context, &mut self.rollout)?;
             save_head(context, self.rollout.clone())?;
         }
+        self.store(context)
+    }
+
+    fn deepen<T: Tables>(
+        &mut self,
+        context: &mut Context<'_, T>,
+        withdrawal: Withdrawal,
+    ) -> Result<(), RuleError> {
+        named_event(context, &self.rollout, EventKind::RolloutTargetsReverted)
+            .data(DataKey::Targets, self.rollout.counts.changed);
+        let depth = Depth::Instances;
+        self.watch.phase = WatchPhase::Withdrawn(Withdrawal { depth, ..withdrawal });
+        recall(context, &mut self.deployment, &self.rollout)?;
         self.store(context)
     }
 

@@ -102,9 +102,11 @@ pub(super) fn fail_job<T: Tables>(
             Ok(())
         }
         // The early copy only shortens a move's downtime. A service that cannot be copied while it
-        // runs can still move.
+        // runs can still move, and one that is down has no downtime to save. The copy after the
+        // stop also finds out whether the data is there at all.
         Work::Snapshot { is_stopped: false, .. }
-            if is_in_transfer && kind == FailureKind::TooSlow =>
+            if is_in_transfer
+                && (kind == FailureKind::TooSlow || transfer::is_down(context.tables, volume)?) =>
         {
             transfer::proceed(context, volume, None)
         }

@@ -8,9 +8,10 @@ use swell_records::{
         Stage, Until, Volume, Work,
     },
     fleet::{
-        EnvironmentAction, FleetAction, connected,
+        EnvironmentAction, EnvironmentEdit, FleetAction, PolicyLimits, TargetInfo, connected,
         observation::{Progress, Report},
     },
+    remedy::{DataRemedy, Remedy},
     rollout::{Deployment, OpenRollout, Purpose, RolloutAction},
     tables::key,
     task::{Effect, TaskExit},
@@ -25,7 +26,7 @@ use swell_values::{
 
 use super::{testing::stored, *};
 use crate::{
-    monitoring::condition::find_in_state,
+    monitoring::{condition::find_in_state, remedy::for_deployment},
     testing::{World, info},
     workload::{assignment::desired, task::lifecycle::needs_migration},
 };
@@ -516,4 +517,44 @@ fn newest_data_just_after_a_restore_is_not_the_data_that_was_given_up() {
         plan_restore(&site.world.tables, &newest, site.world.now).unwrap().snapshot,
         restored
     );
+}
+
+/// A site whose database's target has gone over to staging, where it is needed.
+fn with_data_in_staging() -> Site {
+    let mut site = Site::with_snapshot(Method::Frozen);
+    let home = site.volume().home.index;
+    let role = |role: &str| [("role".to_owned(), role.to_owned())].into();
+    for target in 0..3 {
+        let labels = role(if target == home { "staging" } else { "web" });
+        site.world.ok(FleetAction::Join { info: TargetInfo { labels, ..info(target) } });
+    }
+    let selector = Some(role("web"));
+    let edit = EnvironmentEdit { allow_outage: true, selector, ..EnvironmentEdit::default() };
+    site.world.ok(EnvironmentAction::Edit { name: name("production"), edit });
+    site.world.ok(EnvironmentAction::Create {
+        name: name("staging"),
+        selector: role("staging"),
+        policy: PolicyLimits::default(),
+    });
+    let release = name("shop@1");
+    site.world.report_on(&name("shop/staging"), home, Some(&release), Progress::Healthy, true);
+    site.converge();
+    site
+}
+
+#[test]
+fn move_that_finds_no_data_is_followed_by_the_advice_to_restore() {
+    let mut site = with_data_in_staging();
+    let advice = |site: &Site| {
+        let db = Deployment::load(&site.world.tables, &name(DB)).unwrap();
+        for_deployment(&site.world.tables, &db).unwrap().remove(0)
+    };
+    assert!(matches!(advice(&site), Remedy::Data(DataRemedy::Move { .. })));
+
+    site.begin_move(site.spare());
+    site.fail(FailureKind::Other);
+    site.run_to(Stage::Saving);
+    site.report(JobReport::NoData);
+    assert_eq!(site.stage(), Stage::Failed);
+    assert!(matches!(advice(&site), Remedy::Data(DataRemedy::Restore { .. })));
 }

@@ -146,7 +146,7 @@ fn check_alone<T: Tables>(context: &Context<'_, T>, volume: &Volume) -> Result<(
 
 /// Whether the data serves nobody. A transfer then waits for no rollout, because that rollout may
 /// well be waiting for the data.
-fn is_down<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, TablesError> {
+pub(super) fn is_down<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, TablesError> {
     let home = volume.home.index;
     let reported = Reported::of(tables, &volume.deployment, &[home].into())?;
     Ok(is_gone(tables, home)? || reported.service(&volume.service).serving.is_empty())
@@ -302,7 +302,7 @@ pub(super) fn proceed<T: Tables>(
         Stage::Stopping => Stage::Saving,
         Stage::Saving if is_move && stored.is_none() => {
             let why = format!("{} does not have the data", transfer.from.name);
-            return fail(context, volume, failure(context.at, FailureKind::Other, &why));
+            return fail(context, volume, failure(context.at, FailureKind::NoData, &why));
         }
         Stage::Saving if is_move => Stage::Completing,
         Stage::Saving | Stage::Completing => Stage::Installing,
