@@ -146,9 +146,11 @@ impl Ledger {
         // Of several homes, those beyond the present count stay bound, and keep their data.
         let bound = if homes.present.len() > 1 { data.targets() } else { data.owners() };
         for agent in agents {
+            let runs = agent.instances_of(&request.deployment).iter().any(|one| one.has_data);
             if agent.name == request.to {
+                // Nobody empties the directory of an instance that they see running.
                 let directory = agent.disk.entry(request.deployment.clone()).or_default();
-                directory.has_rows = request.data == MovedData::Copied;
+                directory.has_rows = request.data == MovedData::Copied || runs && stays;
                 homes.present.insert(agent.number);
                 homes.former.remove(&agent.number);
                 continue;
@@ -166,7 +168,6 @@ impl Ledger {
                 agent.target.is_some_and(|it| deployment.keeps(it) && data.on(it).is_some());
             let is_started = deployment.stable.is_some() || deployment.rollout.is_some();
             let is_settled = Restore::load(tables).unwrap().is_none() || is_started && !keeps;
-            let runs = agent.instances_of(&request.deployment).iter().any(|one| one.has_data);
             if runs && (stays || !is_left && !is_settled) {
                 continue;
             }

@@ -193,13 +193,8 @@ mod tests {
         assert_eq!(clock.due_record(&blocked, elapsed, due), None);
         assert_eq!(clock.due_record(&head, elapsed, None), None);
 
-        let record = RolloutAction::RecordElapsed {
-            rollout,
-            wave: 0,
-            step: 0,
-            clock_starts: 0,
-            elapsed,
-        };
+        let record =
+            RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, clock_starts: 0, elapsed };
         assert_eq!(clock.due_record(&head, elapsed, due), Some(record));
         assert_eq!(
             clock.due_record(&RolloutHead { elapsed, ..head }, elapsed, due),

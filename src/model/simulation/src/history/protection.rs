@@ -53,7 +53,11 @@ impl History {
     pub(super) fn promote_from_staging(&mut self) -> Step {
         let protection = Protection { promotion: Some(promotion()), ..open_to_ada() };
         let why = Some("because".to_owned());
-        self.person(ProtectionAction::Protect { environment: name("production"), protection, why })?;
+        self.person(ProtectionAction::Protect {
+            environment: name("production"),
+            protection,
+            why,
+        })?;
         let pipeline = self.pipelines[0].clone();
         let Some(release) = self.push_quietly(&pipeline)? else { return Ok(()) };
         for environment in ["staging", "production"] {

@@ -377,8 +377,7 @@ pub(super) const COMMANDS: &[(&str, Prepare)] = &[
     ("elapsed time of a gate", |world, file| {
         let (rollout, _) = changed(world, file);
         let elapsed = Millis(5000);
-        RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, clock_starts: 1, elapsed }
-            .into()
+        RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, clock_starts: 1, elapsed }.into()
     }),
     ("verdict", |world, file| {
         let (rollout, target) = changed(world, file);

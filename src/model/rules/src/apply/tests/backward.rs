@@ -114,13 +114,8 @@ fn in_place_rollback_gives_up_targets_only_after_the_recorded_deadline() {
     };
     assert_eq!(world.refused(revert(id, [4])), "too_many_unavailable");
 
-    let stale = RolloutAction::RecordElapsed {
-        rollout: id,
-        wave: 0,
-        step: 0,
-        clock_starts: 6,
-        elapsed,
-    };
+    let stale =
+        RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 0, clock_starts: 6, elapsed };
     assert_eq!(world.refused(stale), "illegal_transition", "that was the batch before");
 
     world.ok(RolloutAction::RecordElapsed {

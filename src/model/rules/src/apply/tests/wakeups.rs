@@ -109,13 +109,8 @@ fn step_of_a_rollback_has_its_whole_deadline() {
     let (mut world, id, _) = rolling_back();
     world.ok(revert(id, [0, 2]));
     let elapsed = world.rollout(id).settings.rollback_deadline;
-    let record = RolloutAction::RecordElapsed {
-        rollout: id,
-        wave: 0,
-        step: 0,
-        clock_starts: 8,
-        elapsed,
-    };
+    let record =
+        RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 0, clock_starts: 8, elapsed };
 
     world.ok(record.clone());
     // A leader that got no answer proposes the same action again.

@@ -75,11 +75,15 @@ pub(super) fn transfer_to<T: ReadTables>(
     to: Option<&TargetName>,
 ) -> Result<Option<Remedy>, TablesError> {
     let Some(data) = deployment.placement.data.get(service) else { return Ok(None) };
+    // A target that has an instance of its own can take no other's data.
+    let known = to.map(|to| tables.get::<TargetByName>(&key(to.as_str()))).transpose()?.flatten();
+    let owner = known.map(|known| known.index).filter(|index| data.owners().contains(*index));
     for volume in Volume::of(tables, &deployment.id())? {
         let home = [volume.home.index].into();
-        let is_meant = match from {
-            Some(from) => volume.home.name == *from,
-            None => Some(&volume.home.name) == to || existing_of(tables, &home)?.is_empty(),
+        let is_meant = match (from, owner) {
+            (Some(from), _) => volume.home.name == *from,
+            (None, Some(owner)) => volume.home.index == owner,
+            (None, None) => existing_of(tables, &home)?.is_empty(),
         };
         let is_bound = data.owners().contains(volume.home.index);
         if !is_meant || !is_bound || volume.directories.is_disjoint(&data.directories) {

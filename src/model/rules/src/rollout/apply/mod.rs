@@ -117,13 +117,9 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::AssignTargets { rollout, targets, left_out } => {
             forward::assign_targets(context, *rollout, targets, left_out)
         }
-        RolloutAction::RecordElapsed {
-            rollout,
-            wave,
-            step,
-            clock_starts,
-            elapsed,
-        } => forward::record_elapsed(context, *rollout, *wave, *step, *clock_starts, *elapsed),
+        RolloutAction::RecordElapsed { rollout, wave, step, clock_starts, elapsed } => {
+            forward::record_elapsed(context, *rollout, *wave, *step, *clock_starts, *elapsed)
+        }
         RolloutAction::RecordVerdict { rollout, wave, step, gate, verdict, evidence } => {
             let position = forward::GatePosition { wave: *wave, step: *step, gate: *gate };
             forward::record_verdict(context, *rollout, position, *verdict, evidence)?;

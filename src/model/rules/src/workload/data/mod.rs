@@ -25,7 +25,7 @@ mod retention;
 mod schedule;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used)]
-mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The report of an agent that has stored a snapshot.
-pub(super) fn stored(method: Method) -> JobReport {
+pub(crate) fn stored(method: Method) -> JobReport {
     JobReport::Stored {
         root: Digest::of(b"rows"),
         bytes: 1,

@@ -1,10 +1,11 @@
 //! Follows the remedies from each kind of trouble until the deployment is healthy.
 
 use swell_records::{
+    data::{DataAction, Method, Volume},
     failing_requests::{FailingRequests, RequestFault},
     fleet::{EnvironmentAction, FleetAction},
     protection::{Protection, ProtectionAction},
-    remedy::{Remedy, Step},
+    remedy::{DataRemedy, Remedy, Step},
     restore::{RestoreAction, Sighting},
     rollout::{Purpose, RolloutAction, RolloutState, Verdict, WaitReason},
     tables::{Record, key},
@@ -12,6 +13,7 @@ use swell_records::{
 use swell_values::{
     check::{Check, Removal},
     ids::ReleaseId,
+    principal::Role,
     testing::name,
 };
 
@@ -20,7 +22,7 @@ use crate::{
     monitoring::condition::find_in_state,
     rollout::way_back::way_back,
     testing::{World, info},
-    workload::assignment::desired,
+    workload::{assignment::desired, data::testing::stored},
 };
 
 const APP: &str = "service.web.command = ['web']\n";
@@ -298,6 +300,32 @@ fn lost_data_is_put_back_or_given_up() {
         site.disks.clear();
         site.has_spares = has_spares;
         assert_eq!(site.follow_remedies(), [expected]);
+    }
+}
+
+#[test]
+fn instance_without_its_data_gets_its_own_snapshot_and_not_that_of_a_removed_target() {
+    for emptied in [1, 2] {
+        let mut site = Site::running(3, WITH_DATA);
+        for volume in Volume::of(&site.world.tables, &shop()).unwrap() {
+            let job = volume.job.as_ref().unwrap().number;
+            let report = stored(Method::Frozen);
+            let action = DataAction::Report { volume: volume.volume_key(), job, report };
+            site.world.by(Role::Agent, volume.home.name.as_str(), action).unwrap();
+        }
+        site.lose(0);
+        site.world.ok(FleetAction::Remove { name: info(0).name });
+        site.world.ok(FleetAction::Admit { name: info(0).name });
+        site.world.ok(FleetAction::Join { info: info(0) });
+        site.world.connect(1, &[1, 2, 3].into());
+        site.disks.insert((3, shop()));
+        site.disks.remove(&(emptied, shop()));
+        site.settle();
+
+        let Remedy::Data(DataRemedy::Restore { volume, .. }) = site.remedies().remove(0) else {
+            panic!("{:?}", site.remedies());
+        };
+        assert_eq!(volume.from, Some(info(emptied).name));
     }
 }
 
