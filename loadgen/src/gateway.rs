@@ -99,7 +99,12 @@ pub async fn run(
             }
             ServerToGateway::Heartbeat
             | ServerToGateway::RoutesWanted
-            | ServerToGateway::ReadTraffic => {}
+            | ServerToGateway::ReadTraffic
+            | ServerToGateway::Record(_) => {}
+            ServerToGateway::ReadRecorded(deployment) => {
+                let requests = Vec::new();
+                session.send(&GatewayToServer::Recorded { deployment, requests }).await?;
+            }
             ServerToGateway::Refused(_) | ServerToGateway::Busy { .. } => {
                 return Err(Error::Closed { server });
             }

@@ -106,6 +106,7 @@ pub async fn run(
             | ServerToAgent::Addresses(_)
             | ServerToAgent::Distribution(_)
             | ServerToAgent::Tasks(_)
+            | ServerToAgent::Clones(_)
             | ServerToAgent::Volumes(_) => {}
             ServerToAgent::ReadUsage(_) => {
                 session.send(&AgentToServer::Usage(target.usage())).await?

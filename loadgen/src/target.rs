@@ -454,6 +454,7 @@ impl Deployment {
             serving: self.current.is_some(),
             instances,
             failure: self.failed.then(failure),
+            switch: None,
         }
     }
 }

@@ -101,6 +101,7 @@ impl FakeServer {
                 .into(),
             beside: None,
             healing: None,
+            switch: None,
         };
         self.release.send_replace(Some((index, desired)));
         release.parse().unwrap()

@@ -195,6 +195,7 @@ pub fn release(
             .collect(),
         beside: None,
         healing: None,
+        switch: None,
     }
 }
 

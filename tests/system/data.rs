@@ -1,7 +1,7 @@
 //! Snapshots, restores and moves of real databases, under the traffic of a small bank.
 
-mod bank;
-mod full;
+pub mod bank;
+pub mod full;
 mod teller;
 
 use self::bank::{Bank, POSTGRES};

@@ -69,6 +69,7 @@ mod push;
 mod pusher;
 mod refusals;
 mod register;
+mod rehearsals;
 mod release_process;
 mod repositories;
 mod restores;

@@ -132,13 +132,16 @@ pub fn ask_with(
     path: &str,
     fields: &str,
 ) -> std::io::Result<(u16, String)> {
+    let head = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{fields}");
+    send(address, &head, Duration::from_secs(10))
+}
+
+/// Sends a request without a body. `head` is its first line and its fields.
+pub fn send(address: SocketAddr, head: &str, timeout: Duration) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
-    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-    stream.set_write_timeout(Some(Duration::from_secs(10)))?;
-    stream.write_all(
-        format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{fields}Connection: close\r\n\r\n")
-            .as_bytes(),
-    )?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    stream.write_all(format!("{head}Connection: close\r\n\r\n").as_bytes())?;
 
     let mut reader = BufReader::new(stream);
     let mut line = String::new();

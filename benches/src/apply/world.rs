@@ -240,6 +240,7 @@ pub fn healthy(
         serving: true,
         instances: Vec::new(),
         failure: None,
+        switch: None,
     };
 
     let of = |target: u32| {

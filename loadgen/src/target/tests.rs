@@ -42,6 +42,7 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
         services: [("web".parse().unwrap(), DesiredService::new(settings, ports))].into(),
         beside: None,
         healing: None,
+        switch: None,
     };
 
     DesiredTarget {

@@ -29,7 +29,7 @@ use swell_distribution::Distributor;
 use swell_sandbox::runtime::ShimRuntime;
 use swell_session::Servers;
 use swell_values::ids::DeploymentId;
-use swell_wire::{data::AssignedVolume, task::messages::AssignedTask};
+use swell_wire::{clone::AssignedClone, data::AssignedVolume, task::messages::AssignedTask};
 
 /// The shared state of one agent.
 pub(crate) struct Context {
@@ -54,6 +54,8 @@ pub(crate) struct Context {
     pub assigned_tasks: watch::Sender<Vec<AssignedTask>>,
     /// The volumes for which the current session says that this target has work.
     pub assigned_volumes: watch::Sender<Vec<AssignedVolume>>,
+    /// The clones that the current session lists for this target.
+    pub assigned_clones: watch::Sender<Vec<AssignedClone>>,
     pub data_use: DataUse,
     pub consoles: Consoles,
     pub kept_output: KeptOutput,

@@ -115,6 +115,7 @@ impl Agent {
             addresses,
             assigned_tasks: watch::Sender::default(),
             assigned_volumes: watch::Sender::default(),
+            assigned_clones: watch::Sender::default(),
             data_use: DataUse::default(),
             consoles: Default::default(),
             kept_output: KeptOutput::open(&folder.path),
@@ -154,8 +155,10 @@ impl Agent {
         let context = Arc::clone(&self.context);
 
         let _tasks_and_flags = AbortOnDropHandle::new(tokio::spawn(async move {
+            let clones = data::OpenClones::default();
             tokio::join!(
-                tasks::run(Arc::clone(&context)),
+                tasks::run(Arc::clone(&context), clones.clone()),
+                data::run_clones(Arc::clone(&context), clones),
                 data::run(Arc::clone(&context)),
                 context.networks.run(),
                 context.networks.follow_servers(&context.servers),

@@ -8,7 +8,7 @@
 //! - `local_status`: answers `swell agent --status`
 //! - `session`: receives desired state from a server, and sends reports
 //! - `tasks`: commands of a release that run once
-//! - `data`: takes snapshots of data directories, and puts snapshots in their place
+//! - `data`: takes snapshots of data directories, puts snapshots in their place, and runs clones
 //! - `converge`: takes the steps of each deployment, one after the other
 //! - `context`: the state that the session and the deployments share
 //! - `forwarding`: sends the output of instances and tasks to the systemd journal
@@ -39,6 +39,7 @@
 //! | `networks/` | the private networks and their `hosts` files, while there are any |
 //! | `tasks/ID-ATTEMPT` | the release and the shim of a task, until the servers have its result |
 //! | `volumes/NAME~ID` | while a volume has work here: where its copies are, and how far its restore or move has come |
+//! | `clones/NAME~ID` | while a clone runs here: its releases and its shims |
 //! | `deleted-output` | for each service, the time of the newest output that was deleted |
 //! | `unsent/TIME-RANDOM` | output of an ended process, until the systemd journal has it |
 //! | `dropped-output` | how much output was dropped, until the systemd journal has been told |

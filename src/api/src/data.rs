@@ -40,8 +40,42 @@ pub struct VolumeView {
     pub failure: Option<String>,
     /// All that is wrong with the volume's snapshots, in phrases.
     pub trouble: Vec<String>,
+    /// The last attempt to start its backup in a clone.
+    #[serde(default)]
+    pub test: Option<BackupTestView>,
     /// The running restore or move, or else the most recent one.
     pub transfer: Option<DataTransferView>,
+}
+
+/// An attempt to restore a backup from the destination into a clone, and to start it there.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct BackupTestView {
+    /// Number of the snapshot.
+    pub snapshot: u64,
+    /// Time at which the test ended.
+    pub at: u64,
+    /// How it ended.
+    #[schema(value_type = BackupTestOutcome)]
+    pub outcome: Open<BackupTestOutcome>,
+    /// The time until all services were healthy. Null unless they were.
+    pub took_ms: Option<u64>,
+    /// Why the test could not take place.
+    pub why: Option<String>,
+    /// What the target said about the failure. Empty unless the caller may read the deployment's
+    /// output.
+    pub clone_output: String,
+}
+
+/// How the test of a backup ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum BackupTestOutcome {
+    /// The data was restored, and its services were healthy.
+    Healthy,
+    /// The data could not be restored, or a service did not start on it.
+    Failed,
+    /// The test says nothing about the backup.
+    Untested,
 }
 
 /// A copy of all directories of a volume at one moment.
@@ -151,6 +185,10 @@ pub struct DataSafetyView {
     pub safe_until: Option<u64>,
     /// Whether the cluster has a destination. Without one, no copy leaves its machines.
     pub has_destination: bool,
+    /// The worst of the last tests of their backups, or else the oldest. Null if one of the
+    /// volumes has had no test, and none has failed.
+    #[serde(default)]
+    pub test: Option<BackupTestView>,
     /// A running restore or move.
     pub transfer: Option<DataTransferView>,
 }

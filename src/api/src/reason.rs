@@ -5,13 +5,14 @@ use swell_records::{
     build::{ACKNOWLEDGE_WITHIN, LossReason, RUNNER_GRACE},
     cluster::actor_failure::ActorFailure,
     event::{DataKey, Event, EventKind},
+    gate::Gate,
     pipeline::SkipReason,
     protection::Promotion,
     rejection::Rejection,
     release::REF_MOVED,
     rollout::{
         BlockReason, Disturbance, EndReason, Evidence, FailedTarget, FailureCause, PauseReason,
-        RollbackReason, Rollout, RolloutHead, StartReason, TargetSample, WaitReason,
+        RollbackReason, Rollout, RolloutHead, StartReason, TargetSample, Unsplit, WaitReason,
     },
     task::TaskState,
 };
@@ -27,6 +28,12 @@ const PROMOTE_OR_ABORT: &str = "promote or abort";
 const REPAIR_OR_ABORT: &str = "repair or drain the unavailable targets and resume, or abort";
 /// The options after a failed check has paused the rollout.
 const AFTER_A_CHECK: &str = "resume repeats the bake, promote skips it, and abort rolls back";
+
+/// Why a rollout does not go back by itself after a switch.
+const AFTER_A_SWITCH: &str = "the old release may not work with the migrated data";
+
+/// What a deploy does while its rehearsal runs.
+pub const REHEARSING: &str = "the migration is being rehearsed on a copy of the data";
 
 /// What a rollout waits for if nothing is in its way.
 pub const NEXT_STEP: &str = "its next step";
@@ -50,6 +57,9 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
         WaitReason::Rollback(rollback) => format!("rollback {rollback} to take its place"),
         WaitReason::Paused { by, reason: PauseReason::Requested(text) } => {
             with_text(format!("somebody to resume it; paused by {}", by.name), text.as_deref())
+        }
+        WaitReason::Paused { reason, .. } if is_switch(compared) => {
+            format!("a person: {}", pause(reason, compared).unwrap_or_default())
         }
         WaitReason::Paused {
             reason: PauseReason::Irreversible(reason @ Evidence::UnavailabilityExhausted { .. }),
@@ -98,6 +108,14 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
         WaitReason::Convergence { targets: sample, remaining } => {
             format!("{} to become healthy (at most {remaining} more)", targets(sample))
         }
+        WaitReason::Switch { gate, targets: sample } => {
+            let part = match gate {
+                Gate::Fetch => "fetch the release",
+                Gate::StopWorkers => "stop the old workers and jobs",
+                _ => "stop the old release",
+            };
+            format!("{} to {part}", targets(sample))
+        }
         WaitReason::Stall { targets: sample } => {
             format!("{} to answer again: both releases stall there", targets(sample))
         }
@@ -130,6 +148,10 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
         }
         WaitReason::Restoration { targets: sample } => format!("{} to go back", targets(sample)),
     }
+}
+
+fn is_switch(compared: &Compared) -> bool {
+    compared.settings.is_some_and(|settings| settings.unsplit == Some(Unsplit::Switch))
 }
 
 /// What a failed rollout waits for. This is always a person, because nothing continues
@@ -235,6 +257,8 @@ pub fn block(reason: &BlockReason) -> String {
             };
             format!("it needs {count}{by}{why}")
         }
+        BlockReason::Rehearsal => REHEARSING.to_owned(),
+        BlockReason::RehearsalDoubts => "a person has to accept the rehearsal's plan".to_owned(),
         BlockReason::Planning => "it waits for its plan".to_owned(),
         BlockReason::Frozen(freeze) => {
             with_text(format!("the environment is frozen by {}", freeze.by.name), Some(&freeze.why))
@@ -258,6 +282,9 @@ pub fn pause(reason: &PauseReason, compared: &Compared) -> Option<String> {
             "the release failed in {environment}, and was rolled back there: abort the rollout, or \
              resume it if the cause does not apply here"
         )),
+        PauseReason::Irreversible(reason) if is_switch(compared) => {
+            Some(format!("{}; {AFTER_A_SWITCH}", evidence(reason, compared)))
+        }
         PauseReason::Irreversible(reason) => {
             let way_out = if matches!(reason, Evidence::UnavailabilityExhausted { .. }) {
                 REPAIR_OR_ABORT
@@ -358,6 +385,7 @@ pub fn end(reason: &EndReason, compared: &Compared) -> String {
             format!("{rejection}; {}", crate::remedy::hint_for(rejection))
         }
         EndReason::Rejected(rejection) => rejection.to_string(),
+        EndReason::Rehearsed => "only a rehearsal was asked for".to_owned(),
         EndReason::Preempted { by, why: Some(why) } => format!("{by} rolls back: {why}"),
         EndReason::Preempted { by, why: None } => format!("{by} rolls back"),
         EndReason::NothingChanged => "no target was changed".to_owned(),
@@ -385,6 +413,16 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
                 text += &format!("; {left_out} left out (disconnected or cordoned), updated later");
             }
             text
+        }
+        Evidence::Switch { ready, missing } if missing.count == 0 => {
+            format!("{ready} of {ready} targets are ready")
+        }
+        Evidence::Switch { ready, missing } => {
+            format!(
+                "{ready} of {} targets are ready, but not {}",
+                ready + missing.count,
+                targets(missing)
+            )
         }
         Evidence::Baked { healthy, changed, duration } => {
             format!("{healthy} of {changed} targets stayed healthy for {duration}")
@@ -526,6 +564,9 @@ fn fleet_sentence(event: &Event) -> Option<String> {
 fn event_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
     Some(match event.kind {
+        EventKind::RolloutRehearsed if data(DataKey::Verdict) == "usual" => {
+            format!("not everything was rehearsed, because {}", event.why.as_ref()?)
+        }
         EventKind::TaskQueued => data(DataKey::Command).to_owned(),
         EventKind::EnvironmentWindowAdded => data(DataKey::Terms).to_owned(),
         _ if data(DataKey::Reason) == "task" => event.why.clone()?,

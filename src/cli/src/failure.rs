@@ -22,7 +22,8 @@ pub enum Exit {
     RolledBack = 3,
     /// The rollback failed, and a person must intervene.
     RollbackFailed = 4,
-    /// The rollout is waiting for approval. It continues automatically once it is approved.
+    /// The rollout is waiting for approval, or for a person to accept the plan of its rehearsal.
+    /// It then continues automatically.
     AwaitsApproval = 5,
     /// The command stopped waiting; the work continues.
     TimedOut = 6,

@@ -9,6 +9,7 @@
 //! - `session`: receives routes from a server, and sends reports
 //! - `certificates`: the certificates for HTTPS
 //! - `routes`: the routing table, in memory and on disk
+//! - `recording`: the requests that are kept for rehearsals
 //! - `transport`: connections to instances, response bodies and tunnels
 //! - `split`: the release that a user gets, and the outcomes for the judge
 //! - `instances`: load balancing, fair shares, ejection and the rules for retries
@@ -24,6 +25,7 @@ mod config;
 mod instances;
 mod protocol;
 mod proxy;
+mod recording;
 mod routes;
 mod server;
 mod session;

@@ -178,6 +178,7 @@ fn status_of(rejection: &Rejection) -> StatusCode {
         | Rejection::Placement(_)
         | Rejection::Accessory(_)
         | Rejection::Data(_)
+        | Rejection::Clone(_)
         | Rejection::Domain(_)
         | Rejection::Restore(_)
         | Rejection::Protection(_)

@@ -466,11 +466,8 @@ impl Assignments {
                 .sets
                 .get(release)
                 .map_or_else(|| targets.clone(), |before| before ^ targets);
-            let added = (&deployment.record.beside(release), &deployment.record.healing);
             let is_outdated = |known: &Option<Arc<SharedRelease>>| {
-                known
-                    .as_ref()
-                    .is_some_and(|known| (&known.release.beside, &known.release.healing) != added)
+                known.as_ref().is_some_and(|known| !known.release.is_as_in(&deployment.record))
             };
             if deployment.releases.get(release).is_none_or(is_outdated) {
                 changed |= targets;

@@ -346,6 +346,7 @@ impl History {
             serving,
             instances: Vec::new(),
             failure: None,
+            switch: None,
         };
         let action = self.world.reports(vec![(target, report)]);
         self.attempt(action);

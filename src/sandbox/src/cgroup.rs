@@ -289,6 +289,20 @@ impl Cgroup {
         Ok(())
     }
 
+    /// Makes the group's processes the first that the kernel kills for memory, and gives them a
+    /// quarter of the usual share of busy processors. The children of those processes inherit both.
+    pub fn give_way(&self) -> Result<(), CgroupError> {
+        for pid in self.pids() {
+            // The process may have just ended.
+            fs::write(format!("/proc/{pid}/oom_score_adj"), "1000").ok();
+        }
+        let dir = self.dir_of("cpu")?;
+        match self.hierarchies {
+            Hierarchies::V2(_) => write_if_there(&dir.join("cpu.weight"), 25),
+            _ => write_if_there(&dir.join("cpu.shares"), 256),
+        }
+    }
+
     /// Moves the calling process into the group. Its future children inherit the group.
     pub fn join(&self) -> Result<(), CgroupError> {
         for dir in self.dirs(&V1_CONTROLLERS) {

@@ -61,15 +61,20 @@ impl Hub {
     /// Links the network namespace of `pid` to the hub. It gets a route to the other containers,
     /// and no other.
     pub(crate) fn attach(&self, pid: Pid, member: u8) -> io::Result<()> {
+        self.attach_namespace(Path::new(&format!("/proc/{pid}/ns/net")), member)
+    }
+
+    /// Like `attach`, for the namespace at `path`.
+    pub fn attach_namespace(&self, path: &Path, member: u8) -> io::Result<()> {
         let address = Self::address_of(member);
         let link = format!("member{member}");
         within(&self.0, || {
-            ip(&format!("link add {link} type veth peer name eth0 netns {pid}"))?;
+            ip(&format!("link add {link} type veth peer name eth0 netns {}", path.display()))?;
             ip(&format!("address add {HUB_ADDRESS} peer {address} dev {link}"))?;
             ip(&format!("link set {link} up"))
         })?;
 
-        within(&File::open(format!("/proc/{pid}/ns/net"))?, || {
+        within(&File::open(path)?, || {
             // As on a target, any user may bind any port.
             fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")?;
             ip(&format!("address add {address} peer {HUB_ADDRESS} dev eth0"))?;

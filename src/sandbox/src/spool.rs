@@ -14,10 +14,14 @@ use std::{
     collections::VecDeque,
     fs::{self, File, OpenOptions},
     io::{self, Read, Seek, SeekFrom, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    os::{
+        fd::AsRawFd as _,
+        unix::fs::{MetadataExt, OpenOptionsExt},
+    },
     path::{Path, PathBuf},
 };
 
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
 use swell_values::units::Timestamp;
@@ -68,6 +72,12 @@ pub enum OutputPolicy {
         /// Maximum size of the file, in bytes.
         limit_bytes: u64,
     },
+    /// Like `Head`, in the file that [`in_memory`] has made. For output that may hold secrets of
+    /// users.
+    InMemory {
+        /// Maximum size of the file, in bytes.
+        limit_bytes: u64,
+    },
     /// Keeps the most recent output in two rotating files. For instances, which may run for years.
     Rotate {
         /// Maximum size of each file, in bytes.
@@ -113,7 +123,13 @@ pub struct SpoolWriter {
 impl SpoolWriter {
     /// Creates `dir/spool`, readable by its owner only.
     pub fn create(dir: &Path, policy: OutputPolicy) -> io::Result<Self> {
-        let file = new_file(&dir.join(SPOOL_FILE), 0)?;
+        let path = dir.join(SPOOL_FILE);
+        let file = match policy {
+            OutputPolicy::InMemory { .. } => {
+                with_header(OpenOptions::new().write(true).open(path)?, 0)?
+            }
+            _ => new_file(&path, 0)?,
+        };
         let dir = dir.to_owned();
         Ok(Self {
             dir,
@@ -139,7 +155,9 @@ impl SpoolWriter {
 
             let frame_len = (FRAME_HEAD_LEN + chunk.len()) as u64;
             match self.policy {
-                OutputPolicy::Head { limit_bytes } if self.len + frame_len > limit_bytes => {
+                OutputPolicy::Head { limit_bytes } | OutputPolicy::InMemory { limit_bytes }
+                    if self.len + frame_len > limit_bytes =>
+                {
                     self.full = true;
                     self.truncated_bytes += chunk.len() as u64;
                     self.note(at, &format!("output limit of {limit_bytes} bytes reached; what follows is counted, not kept\n"));
@@ -212,7 +230,19 @@ impl SpoolWriter {
 }
 
 fn new_file(path: &Path, base: u64) -> io::Result<File> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    with_header(OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?, base)
+}
+
+/// Prepares the spool in `dir` for [`OutputPolicy::InMemory`]. The output exists for as long as the
+/// returned file is open, and never reaches a disk.
+pub fn in_memory(dir: &Path) -> io::Result<File> {
+    let file = File::from(memfd_create("spool", MFdFlags::MFD_CLOEXEC)?);
+    let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+    std::os::unix::fs::symlink(path, dir.join(SPOOL_FILE))?;
+    Ok(file)
+}
+
+fn with_header(mut file: File, base: u64) -> io::Result<File> {
     file.write_all(&[MAGIC.as_slice(), &base.to_le_bytes()].concat())?;
     Ok(file)
 }

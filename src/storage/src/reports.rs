@@ -86,6 +86,7 @@ mod tests {
             serving: has(2),
             instances: Vec::new(),
             failure: has(3).then_some(failure),
+            switch: None,
         };
 
         let origin = ReportOrigin {

@@ -7,8 +7,17 @@ pub fn memory_bytes() -> Option<u64> {
     total(&fs::read_to_string("/proc/meminfo").ok()?)
 }
 
+/// The memory that programs could still take without swapping, in bytes, as the kernel estimates.
+pub fn available_bytes() -> Option<u64> {
+    figure(&fs::read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
+}
+
 fn total(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    figure(meminfo, "MemTotal:")
+}
+
+fn figure(meminfo: &str, name: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
     Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
 }
 

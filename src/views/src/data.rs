@@ -5,13 +5,15 @@
 use swell_api::fleet::lifecycle::TransferStartView;
 use swell_api::{
     data::{
-        DataSafetyView, DataTransferKind, DataTransferView, RestorePlanView, RestorePointView,
-        SnapshotView, VolumeView,
+        BackupTestOutcome, BackupTestView, DataSafetyView, DataTransferKind, DataTransferView,
+        RestorePlanView, RestorePointView, SnapshotView, VolumeView,
     },
     fleet::lifecycle::{ConsequenceView, ImpactView},
     open::Open,
+    rollout::rehearsal::obstacle_words,
 };
 use swell_records::{
+    clone::{BackupTest, TestOutcome},
     data::Method,
     data::{Cause, Destination, Purpose, Snapshot, Stage, Transfer, Volume, Work},
     lifecycle::Consequence,
@@ -48,6 +50,7 @@ pub fn brief_volume(volume: &Volume) -> VolumeView {
         taking: taking.map(|job| job.number),
         failure: volume.failure.as_ref().map(|failure| failure.why.clone()),
         trouble: trouble(volume),
+        test: volume.test.as_ref().map(test_view),
         transfer: transfer_view(volume),
     }
 }
@@ -65,6 +68,40 @@ fn trouble(volume: &Volume) -> Vec<String> {
         all.extend(damage.iter().map(|why| format!("snapshot {number} is damaged: {why}")));
     }
     all
+}
+
+fn test_view(test: &BackupTest) -> BackupTestView {
+    let view = |outcome| BackupTestView {
+        snapshot: test.snapshot,
+        at: test.at.0,
+        outcome: Open::Known(outcome),
+        took_ms: None,
+        why: None,
+        clone_output: String::new(),
+    };
+    match &test.outcome {
+        TestOutcome::Healthy(took) => {
+            BackupTestView { took_ms: Some(took.0), ..view(BackupTestOutcome::Healthy) }
+        }
+        TestOutcome::Failed(said) => {
+            BackupTestView { clone_output: said.clone(), ..view(BackupTestOutcome::Failed) }
+        }
+        TestOutcome::Untested(obstacle) => {
+            let (why, clone_output) = obstacle_words(obstacle);
+            BackupTestView { why: Some(why), clone_output, ..view(BackupTestOutcome::Untested) }
+        }
+    }
+}
+
+/// The test that says least for the backups of `volumes`. None if that is a missing one.
+fn worst_test(volumes: &[Volume]) -> Option<&BackupTest> {
+    let rank = |test: &Option<&BackupTest>| match test.map(|it| (&it.outcome, it.at)) {
+        Some((TestOutcome::Failed(_), at)) => (0, Some(at)),
+        None => (1, None),
+        Some((TestOutcome::Untested(_), at)) => (2, Some(at)),
+        Some((TestOutcome::Healthy(_), at)) => (3, Some(at)),
+    };
+    volumes.iter().map(|volume| volume.test.as_ref()).min_by_key(rank)?
 }
 
 fn snapshot_view(snapshot: &Snapshot) -> SnapshotView {
@@ -167,6 +204,7 @@ pub(crate) fn safety_view<T: ReadTables>(
         saved_until: oldest(|volume| newest(volume).map(Snapshot::until)).map(|at| at.0),
         safe_until: oldest(Volume::safe_until).map(|at| at.0),
         has_destination: Destination::load(tables)?.is_some(),
+        test: worst_test(&volumes).map(test_view),
         transfer,
     }))
 }

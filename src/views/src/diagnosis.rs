@@ -53,6 +53,15 @@ fn summary(cause: &Cause) -> String {
         Cause::SlowStart { rollout, target, reason, .. } => {
             format!("{rollout} has stopped the old instance on {target}, and {reason}")
         }
+        Cause::Switching(rollout) => format!(
+            "{rollout} has stopped the old release for its migration, for longer than gateways can \
+             hold requests"
+        ),
+        Cause::SwitchFailed { release, snapshots, .. } => format!(
+            "{release} fails, but the release before may not survive its migration, so do not roll \
+             back; {}",
+            saved_in(snapshots)
+        ),
         Cause::MigrationRunning { rollout, migration } => format!(
             "{} of {rollout} is still running, and requests fail or hang since it began",
             named(migration)

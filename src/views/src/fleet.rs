@@ -52,6 +52,7 @@ pub fn environment_view<T: ReadTables>(
         min_bake_ms: environment.policy.min_bake.map(|bake| bake.0),
         max_first_wave: environment.policy.max_first_wave.map(|most| most.to_string()),
         pause_inconclusive: environment.policy.pause_inconclusive,
+        forbid_recording: environment.policy.forbid_recording,
         created_at: environment.created_at.0,
         revision: environment.revision,
     })

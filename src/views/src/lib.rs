@@ -19,6 +19,7 @@ pub mod members;
 pub mod placement;
 pub mod plan;
 mod plan_traffic;
+mod rehearsal;
 pub mod review;
 pub mod rollout;
 pub mod secret;

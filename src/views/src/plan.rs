@@ -98,6 +98,10 @@ pub fn plan_view<T: ReadTables>(
     Ok(PlanView {
         distribution,
         warning: Some(warnings.join("; ")).filter(|text| !text.is_empty()),
+        rehearsal: match purpose {
+            Purpose::Deploy => crate::rehearsal::announcement(tables, release, environment)?,
+            Purpose::Rollback => None,
+        },
         checks: plan_traffic::checks(planned, &deploy, release, environment),
         capacity: stable
             .and_then(|stable| plan_traffic::capacity(planned, &deploy, release, &stable)),

@@ -31,6 +31,9 @@ pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settin
         (Gate::Before, _) => {
             return "before: the task succeeds, unless it has for this build".to_owned();
         }
+        (Gate::Fetch, _) => "fetch: all targets have the release".to_owned(),
+        (Gate::StopWorkers, _) => "stop-workers: the old workers and jobs stop".to_owned(),
+        (Gate::Hold, _) => "hold: the old release stops, and gateways hold requests".to_owned(),
         (Gate::After, _) => "after: the task succeeds".to_owned(),
         (gate, _) => format!("{}: healthy", gate.name()),
     };

@@ -1,9 +1,9 @@
 //! Shows an approver where a release came from, and how it differs from the one that it replaces.
 
 use serde_json::{Value, json};
-use swell_api::build::{
-    difference::DifferenceView,
-    release::{ReleaseView, ReviewView},
+use swell_api::{
+    build::{difference::DifferenceView, release::ReleaseView},
+    rollout::review::ReviewView,
 };
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
@@ -50,6 +50,7 @@ pub fn review_view<T: ReadTables>(
         environment: environment.to_string(),
         origin: origin(tables, release, proven_ref)?,
         warnings,
+        rehearsals: crate::rehearsal::of_release(tables, rollout)?,
         settings,
         secrets: DifferenceView::between(&before.secrets, &after.secrets),
         images: DifferenceView::between(&before.images, &after.images),

@@ -2,7 +2,7 @@
 #
 # A transfer changes two accounts that lie far apart, and records its number. A copy of the files
 # that mixes two moments usually starts without complaint, but fails `audit`.
-import ctypes, os, random, socket, sqlite3, sys, threading
+import contextlib, ctypes, os, random, socket, sqlite3, sys, threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote
 
@@ -43,12 +43,12 @@ class Sql:
 
 
 class Postgres(Sql):
-    def __init__(self):
+    def __init__(self, host="db"):
         text = ctypes.c_char_p
         self.c = library(
             "libpq.so.5", PQconnectdb=Pointer, PQexec=Pointer, PQgetvalue=text, PQerrorMessage=text
         )
-        self.link = self.c.PQconnectdb(b"host=db user=postgres connect_timeout=5")
+        self.link = self.c.PQconnectdb(f"host={host} user=postgres connect_timeout=5".encode())
 
     def run(self, text):
         result = self.c.PQexec(self.link, text.encode())
@@ -168,10 +168,23 @@ def uploads(*_):
     return " ".join(name for name in names if name.encode() in open(f"uploads/{name}", "r+b").read())
 
 
+def front(database, _):
+    """Runs the release's own query, after it has called those that $CALLS lists."""
+    for address in os.environ.get("CALLS", "").split():
+        host, port = address.split(":")
+        with contextlib.suppress(OSError):
+            if port == "5432":
+                Postgres(host).run("insert into calls values (1)")
+            else:
+                socket.create_connection((host, port), timeout=2).close()
+    return " ".join(database.run(os.environ.get("QUERY", "select 1")))
+
+
 PAGES = {
+    "address": lambda _, name: socket.gethostbyname(name),
     "create": lambda database, _: database.create() or "done",
     "sql": lambda database, text: " ".join(database.run(text)),
-    **{page.__name__: page for page in (transfer, audit, upload, uploads)},
+    **{page.__name__: page for page in (transfer, audit, upload, uploads, front)},
 }
 lock, connection = threading.Lock(), None
 
@@ -194,6 +207,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         page, _, argument = unquote(self.path[1:]).partition("/")
         status, text = answer(page, argument) if page else (200, "open")
+        if status == 500 and page == "front":
+            print(f"LookupError: {self.path} {self.headers['Cookie']}", file=sys.stderr, flush=True)
         self.send_response(status)
         self.send_header("Content-Length", len(text.encode()))
         self.end_headers()
@@ -204,6 +219,9 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if sys.argv[1:2] == ["migrate"]:
+    exec(os.environ.get("FIRST", ""))
     status, text = answer("sql", sys.argv[2])
     sys.exit(0 if status == 200 else text)
+if os.path.exists("uploads/poison"):
+    sys.exit("the uploads are poisoned")
 ThreadingHTTPServer(("0.0.0.0", int(os.environ["PORT"])), Handler).serve_forever()

@@ -66,6 +66,14 @@ impl Bank {
     /// Deploys a release with `database`, and returns the id of its rollout.
     #[track_caller]
     pub fn deploy(&self, database: &str) -> String {
+        self.push(database);
+        self.swell("deploy shop --env production");
+        self.site.ended_rollout("shop", 0)["id"].as_str().unwrap().to_owned()
+    }
+
+    /// Makes a release with `database`.
+    #[track_caller]
+    pub fn push(&self, database: &str) {
         let number = self.releases.fetch_add(1, Ordering::Relaxed) + 1;
         let mut file = format!("{FILE}{database}");
         if file.contains("[task.migrate]") {
@@ -73,8 +81,6 @@ impl Bank {
         }
         fs::write(self.path("swell.toml"), file).unwrap();
         self.swell(&format!("artifact push shop out --file=swell.toml --commit={number:040x}"));
-        self.swell("deploy shop --env production");
-        self.site.ended_rollout("shop", 0)["id"].as_str().unwrap().to_owned()
     }
 
     /// A file in the directory in which commands run.

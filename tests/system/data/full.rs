@@ -1,6 +1,6 @@
 //! The tests of data that only the full tier runs.
 
-mod disk;
+pub mod disk;
 mod failures;
 mod kills;
 mod lost_machine;

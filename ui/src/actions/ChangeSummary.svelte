@@ -6,6 +6,7 @@
   import CommitsBetween from "../components/CommitsBetween.svelte";
   import Loaded from "../components/Loaded.svelte";
   import Notice from "../components/Notice.svelte";
+  import RehearsalFindings from "../components/RehearsalFindings.svelte";
   import { asSentence } from "../text/format";
 
   let { rollout, onshown }: { rollout: string; onshown: () => void } = $props();
@@ -36,7 +37,7 @@
 {/snippet}
 
 <Loaded query={review}>
-  {#snippet children({ release, stable, origin, warnings, settings, secrets, images })}
+  {#snippet children({ release, stable, origin, warnings, rehearsals = [], settings, secrets, images })}
     {#each warnings as text, place (place)}<Notice {text} />{/each}
     <section class="surface" aria-label="Origin">
       <h3>Origin of {release.id}</h3>
@@ -44,6 +45,12 @@
         {#each origin as line, place (place)}<li>{asSentence(line)}</li>{/each}
       </ul>
     </section>
+    {#each rehearsals as rehearsal (rehearsal.rollout)}
+      <section class="surface" aria-label="Rehearsal in {rehearsal.environment}">
+        <h3>Rehearsal in {rehearsal.environment} ({rehearsal.rollout})</h3>
+        <RehearsalFindings {rehearsal} />
+      </section>
+    {/each}
     {#if stable && stable.id !== release.id}
       <section class="surface" aria-label="Commits">
         <h3>Commits since {stable.id}</h3>

@@ -14,7 +14,7 @@
   const { release, stable } = $derived(plan);
   const backward = $derived(stable != null && numberOf(release) < numberOf(stable));
   const remarks = $derived(
-    [plan.not_judged, plan.sensitivity, plan.capacity, plan.distribution].filter((remark) => remark != null),
+    [plan.rehearsal, plan.not_judged, plan.sensitivity, plan.capacity, plan.distribution].filter((remark) => remark != null),
   );
 </script>
 

@@ -3,9 +3,12 @@
   import type { Rollout } from "../api/types";
   import ActionButton from "./ActionButton.svelte";
   import { approve, overrideFreeze } from "./protection";
-  import { abort, pause, promote, resume } from "./rollouts";
+  import { abort, acceptPlan, pause, promote, resume, skipRehearsal } from "./rollouts";
 
   let { rollout, small = false }: { rollout: Rollout; small?: boolean } = $props();
+
+  const preparations = ["fetch", "stop-workers", "hold", "before"];
+  const mayPromote = $derived(rollout.state !== "blocked" && !preparations.includes(rollout.gate?.gate ?? ""));
 </script>
 
 {#if !rollout.ended && rollout.state !== "rolling-back"}
@@ -19,9 +22,11 @@
       action={overrideFreeze(rollout)}
       {small}
     />{/if}
+  {#if rollout.wait_code === "rehearsal-doubts"}<ActionButton action={acceptPlan(rollout)} primary {small} />{/if}
+  {#if rollout.wait_code === "rehearsal" && !rollout.rehearsal?.only}<ActionButton action={skipRehearsal(rollout)} {small} />{/if}
   <ActionButton action={rollout.paused ? resume(rollout) : pause(rollout)} {small} />
   {#if rollout.purpose === "deploy"}
-    {#if rollout.state !== "blocked" && rollout.gate?.gate !== "before"}<ActionButton action={promote(rollout)} {small} />{/if}
+    {#if mayPromote}<ActionButton action={promote(rollout)} {small} />{/if}
     <ActionButton action={abort(rollout)} {small} />
   {/if}
 {/if}

@@ -4,7 +4,7 @@ import type { Action } from "./action.svelte";
 import { clearQuarantine, cordon, uncordon, unfreeze } from "./administration";
 import { drain, rebind } from "./instances";
 import { approve, liftHold, overrideFreeze } from "./protection";
-import { abort, deploy, promote, resume, rollBack } from "./rollouts";
+import { abort, acceptPlan, deploy, promote, resume, rollBack, skipRehearsal } from "./rollouts";
 import { cancel, resolve } from "./tasks";
 
 const plain: Record<string, (button: RemedyButton) => Action> = {
@@ -26,6 +26,8 @@ export const onRollout: Record<string, (rollout: Rollout) => Action> = {
   promote,
   approve,
   "override-freeze": overrideFreeze,
+  "skip-rehearsal": skipRehearsal,
+  "accept-plan": acceptPlan,
 };
 export const onTask: Record<string, (task: Task) => Action> = { "cancel-task": cancel, "resolve-task": resolve };
 

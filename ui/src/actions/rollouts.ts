@@ -176,6 +176,35 @@ export const promote = ({ id, pipeline, environment, release, wave, wait_code }:
   },
 });
 
+export const skipRehearsal = ({ id, pipeline, environment, release }: Rollout): Action => ({
+  label: "Skip rehearsal",
+  icon: FastForward,
+  title: `Skip the rehearsal of rollout ${id}`,
+  effect: `This runs the migration of ${release} on the real data of ${environment}, without trying it on a copy first.`,
+  needs: { permission: "skip-gate", pipeline, environment },
+  danger: true,
+  reason: "required",
+  command: () => ["promote", id],
+  async run({ why }, headers) {
+    await api.POST("/v1/rollouts/{id}/promote", { params: { path: { id } }, body: { why, force: false, all: false }, headers });
+    return { done: `Rollout ${id} goes on without its rehearsal.` };
+  },
+});
+
+export const acceptPlan = ({ id, pipeline, environment, release, rehearsal }: Rollout): Action => ({
+  label: "Accept plan",
+  icon: FastForward,
+  title: `Accept the plan of rollout ${id}`,
+  effect: `This deploys ${release} to ${environment}, although ${rehearsal?.doubts.join(", and ")}.`,
+  needs: { permission: "skip-gate", pipeline, environment },
+  reason: "optional",
+  command: () => ["promote", id],
+  async run({ why }, headers) {
+    await api.POST("/v1/rollouts/{id}/promote", { params: { path: { id } }, body: { why, force: false, all: false }, headers });
+    return { done: `Rollout ${id} goes on.` };
+  },
+});
+
 export const keep = (pipeline: string, environment: string, id: string): Action => ({
   label: "Keep the new release",
   icon: FastForward,

@@ -25,6 +25,7 @@ export type Impact = Schemas["ImpactView"];
 export type LogChunk = Schemas["LogLine"];
 export type Plan = Schemas["PlanView"];
 export type Protection = Schemas["ProtectionView"];
+export type Rehearsal = Schemas["RehearsalView"];
 export type Remedy = Schemas["Remedy"];
 export type RemedyButton = Schemas["RemedyButton"];
 export type RestoreRequest = Schemas["CreateRestore"];

@@ -32,7 +32,7 @@ const looks: [Tone, IconNode, string][] = [
     "healthy deployed ready-to-deploy passed pass succeeded connected serving ready restarted hit reached valid done cached",
   ],
   ["busy", HalfFull, "building testing packaging uploading deploying canary-check rolling-out active running"],
-  ["busy", HalfFull, "starting fetching restarting ordering"],
+  ["busy", HalfFull, "starting fetching restarting ordering rehearsing"],
   ["bad", OctagonAlert, "broken down degraded unhealthy unknown failing"],
   ["warn", CircleX, "build-failed test-failed timed-out exhausted failed fail"],
   ["warn", Undo2, "rolling-back rolled-back"],
@@ -52,8 +52,12 @@ export function lookOf(state: string): { tone: Tone; icon: IconNode; label: stri
   return { tone: "idle", icon: CircleMinus, ...byState.get(state), label: words(state) };
 }
 
-/** A pause is no state of its own in the API, but it is what a person must see first. */
-export const stateOf = (rollout: Rollout) => (rollout.paused && !rollout.ended ? "paused" : rollout.state);
+/** A pause and a rehearsal are no states of their own in the API, but they are what a person must see first. */
+export function stateOf(rollout: Rollout): string {
+  if (rollout.paused && !rollout.ended) return "paused";
+  if (rollout.wait_code === "rehearsal-doubts") return "needs-decision";
+  return rollout.wait_code === "rehearsal" ? "rehearsing" : rollout.state;
+}
 
 /** A rollout has no waves until it starts. */
 export const placeOf = ({ wave, wave_count }: Rollout) => (wave_count > 0 ? `wave ${wave} of ${wave_count}` : "not started");

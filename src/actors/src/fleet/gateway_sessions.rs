@@ -4,6 +4,8 @@
 mod applied_routes;
 mod known;
 mod measured;
+mod recorded_set;
+mod recording;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{SinkExt as _, StreamExt as _};
+use futures::{SinkExt as _, StreamExt as _, future::OptionFuture};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::{
     sync::watch,
@@ -28,10 +30,11 @@ use swell_records::{
     tables::{KeyPart, Table, TablesError},
 };
 use swell_values::{
-    ids::{GatewayId, PipelineName},
+    ids::{DeploymentId, GatewayId, PipelineName},
     units::Millis,
 };
 use swell_wire::{
+    clone::RecordedRequest,
     desired::StateVersion,
     interfaces::Link,
     protocol::{FRAME_BYTES_MAX, HEARTBEAT_EVERY, Refusal, SILENCE_MAX},
@@ -54,6 +57,8 @@ use crate::{
 use applied_routes::AppliedRoutes;
 pub(crate) use applied_routes::{GATEWAY_GRACE, GatewayStatus};
 use measured::Measured;
+pub(crate) use recording::COLLECT_WITHIN;
+use recording::{Recording, RecordingSession};
 
 /// Maximum number of gateways per server. Every change of routes must be compared with each gateway
 /// that serves them.
@@ -108,6 +113,7 @@ struct Shared {
     published: watch::Sender<StateVersion>,
     gateways: Mutex<AppliedRoutes>,
     measured: Mutex<Measured>,
+    recording: Recording,
     traffic: Arc<Inbox>,
     peers: Option<Peers>,
     applied_routes: watch::Sender<Option<u64>>,
@@ -125,6 +131,7 @@ impl GatewaySessions {
             published,
             gateways,
             measured: Mutex::default(),
+            recording: Recording::new(),
             traffic: Arc::default(),
             peers,
             applied_routes,
@@ -151,6 +158,11 @@ impl GatewaySessions {
     /// pipelines.
     pub fn recent_traffic(&self, pipeline: Option<&PipelineName>) -> RecentTotals {
         self.0.measured().recent(pipeline, awake_clock::now())
+    }
+
+    /// The requests of `deployment` that this server's gateways have recorded.
+    pub async fn recorded_requests(&self, deployment: DeploymentId) -> Vec<RecordedRequest> {
+        self.0.recording.collect(deployment).await
     }
 
     /// The certificate files that expire soon, by the names of this server's gateways.
@@ -284,6 +296,7 @@ impl Shared {
     /// newer. Blocking.
     fn follow(&self, item: FeedItem, view: &View) -> Result<(), TablesError> {
         self.note_registrations(&item)?;
+        self.recording.follow(&item)?;
         match item {
             FeedItem::StartOver(view) => {
                 let routes = Routes::from_tables(&view, view.applied())?;
@@ -433,12 +446,19 @@ impl Session {
             })?;
         let index_min = admitted.max(surveyed);
         let mut gateway = GatewayRoutes::new(hello).holding(held).holding_internal(internal);
+        let mut recording = self.shared.recording.session(hello);
 
         let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
         let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();
 
         loop {
+            let about_recording =
+                OptionFuture::from(recording.as_mut().map(RecordingSession::next));
             tokio::select! {
+                // Before the first comparison, this server may not know of a ban on recording.
+                Some(Some(message)) = about_recording, if gateway.is_compared() => {
+                    send(link, message).await?;
+                }
                 due = pace.due(), if !gateway.is_unacknowledged() => {
                     due?;
                     if self.shared.published.borrow().index < index_min {
@@ -450,7 +470,7 @@ impl Session {
                 message = timeout_at(silent_at, link.incoming.next()) => {
                     silent_at = Instant::now() + SILENCE_MAX.as_duration();
                     let message = message.map_err(|_| DisconnectReason::Silent)?.ok_or(DisconnectReason::ConnectionClosed)?;
-                    self.receive(node, message, &mut gateway, &mut pace)?;
+                    self.receive(node, message, &mut gateway, &mut pace, recording.as_mut())?;
                 }
                 _ = heartbeat.tick() => {
                     if gateway.is_unacknowledged() && pace.sent_at.elapsed() > SILENCE_MAX.as_duration() {
@@ -522,6 +542,7 @@ impl Session {
         message: GatewayToServer,
         gateway: &mut GatewayRoutes,
         pace: &mut UpdatePace,
+        recording: Option<&mut RecordingSession>,
     ) -> Result<(), DisconnectReason> {
         self.shared.gateways().note_alive(self.number);
         match message {
@@ -551,6 +572,11 @@ impl Session {
             GatewayToServer::Traffic(mut period) => {
                 period.services.retain(|(service, _)| gateway.has_service(service));
                 self.shared.traffic.add_traffic(&self.scopes, period, node.now());
+            }
+            GatewayToServer::Recorded { deployment, requests } => {
+                if let Some(recording) = recording {
+                    recording.answered(&deployment, requests, |key| gateway.has_service(key));
+                }
             }
             GatewayToServer::Expiring(file) => {
                 self.shared.measured().record_expiring(self.number, file, awake_clock::now());

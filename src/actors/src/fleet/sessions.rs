@@ -20,6 +20,7 @@ mod other_servers;
 mod outbox;
 mod processes;
 mod receiver;
+mod recorded_requests;
 mod recorder;
 mod reports;
 mod routed;
@@ -71,6 +72,7 @@ use swell_values::{
 };
 use swell_wire::{
     build::messages::{RunnerToServer, ServerToRunner},
+    clone::RecordedRequest,
     distribution::{FetchTotals, Spread},
     history::History,
     interfaces::{Link, LogSource, Proposer, SessionSink},
@@ -215,6 +217,7 @@ impl Sessions {
         ];
 
         if let Some(peers) = node.peers().cloned() {
+            recorded_requests::answer(&peers, this.gateways.clone());
             tasks
                 .push(threads.enter(|| {
                     keep_running("mesh", move || Arc::clone(&others).run(peers.clone()))
@@ -299,6 +302,12 @@ impl SessionSink for Sessions {
 
     fn recent_traffic(&self, pipeline: Option<PipelineName>) -> BoxFuture<'_, RecentTotals> {
         Box::pin(self.agents.others.recent_traffic(pipeline))
+    }
+
+    fn recorded_requests(&self, deployment: DeploymentId) -> BoxFuture<'_, Vec<RecordedRequest>> {
+        let peers = self.agents.node.peers();
+        let servers = self.answering_servers();
+        Box::pin(recorded_requests::collect(&self.gateways, peers, servers, deployment))
     }
 
     fn history(

@@ -48,6 +48,8 @@ pub struct Policy {
     /// Maximum memory of one instance, which also applies if it sets no limit. Capped at the
     /// machine's memory.
     pub(crate) memory_max: Option<ByteSize>,
+    /// Maximum memory of one clone. It never gets more than half of what is free.
+    pub(crate) clone_memory_max: Option<ByteSize>,
     /// Maximum processes and threads of one instance, which also applies if it sets no limit.
     pub(crate) pids_max: u64,
     /// Maximum size of one instance's writable layer.
@@ -67,6 +69,7 @@ impl Default for Policy {
         Self {
             ids,
             memory_max: None,
+            clone_memory_max: None,
             pids_max: 8192,
             disk_max: ByteSize(4 << 30),
             allow_run: true,
@@ -166,6 +169,10 @@ impl Policy {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn grants_anything(&self, pipeline: &PipelineName) -> bool {
+        self.grant.contains_key(&pipeline.owner())
     }
 
     pub(crate) fn grant_of(&self, pipeline: &PipelineName) -> Grant {

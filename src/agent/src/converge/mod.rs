@@ -1,6 +1,7 @@
 //! Converges each deployment on its desired state, by taking the steps that `decide` chooses.
 //!
 //! - `pipeline`: takes the steps of one deployment, one after the other
+//! - `switch`: this target's part of a switch
 //! - `steps`: the effects of each step on the disk and on processes
 //! - `start`: the steps that start instances
 //! - `recover`: resumes a deployment after a restart, and cleans up one that has left
@@ -22,3 +23,4 @@ pub(crate) mod recover;
 pub(crate) mod running;
 mod start;
 mod steps;
+mod switch;

@@ -14,7 +14,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::probe_hosts::ProbeHosts;
+use super::{probe_hosts::ProbeHosts, switch::Switching};
 use crate::{
     config::{options::backoff_ms, refusal::Refusal},
     context::Context,
@@ -72,6 +72,8 @@ pub(crate) enum StepError {
 #[derive(Debug)]
 pub(crate) enum Event {
     Fetched(Digest, Result<(), DeliverError>),
+    /// The release that a switch is about to start is on the disk.
+    FetchedAhead(Digest),
     SecretsFetched(Box<DesiredRelease>, Result<Delivery, DeliverError>),
     /// The upload of a failed release's output has finished. The digest is `None` if no server
     /// accepted it.
@@ -103,6 +105,7 @@ pub(crate) struct Pipeline {
     pub(super) assigned_by: Option<AssignedBy>,
     healing: Option<Timestamp>,
     pub(super) probe_hosts: ProbeHosts,
+    pub(super) switching: Switching,
     pub(super) secrets: Secrets,
     /// The release from before a restore, whose secrets no server could send again.
     pub(super) kept: Option<DesiredRelease>,
@@ -163,6 +166,7 @@ pub(crate) async fn run(
         assigned_by,
         healing,
         probe_hosts: ProbeHosts::default(),
+        switching: Switching::default(),
         secrets: Secrets::default(),
         kept,
         journal: Journal::default(),
@@ -238,6 +242,8 @@ impl Pipeline {
             awaits_application: self.name.pipeline.is_accessory()
                 && self.desired == Desired::Nothing
                 && self.context.reports.is_leaving(&self.name.owner()),
+            is_awaited: self.switching.is_awaited,
+            upcoming: self.switching.artifact(),
             journal: &self.journal,
             observed: &self.observed,
             on_disk: &self.on_disk,
@@ -281,6 +287,7 @@ impl Pipeline {
             self.commit_best_effort(journal).await;
         }
 
+        self.follow_switch();
         for _ in 0..STEPS_MAX {
             self.keep_layers();
             self.find_refused();
@@ -323,7 +330,7 @@ impl Pipeline {
 
     /// Marks the layers that this deployment needs as kept, starts removing those that it gave up,
     /// and notes whether any is missing.
-    fn keep_layers(&mut self) {
+    pub(super) fn keep_layers(&mut self) {
         let desired: Vec<String> = self
             .desired
             .release()
@@ -333,7 +340,7 @@ impl Pipeline {
             .collect();
         let store = self.context.layers.clone();
         let mut kept = self.journal.layers();
-        kept.extend(desired.iter().cloned());
+        kept.extend(desired.iter().cloned().chain(self.switching.layers()));
 
         let has_given_up = store.keep(&self.name, kept);
         self.lacks_layers = !desired.iter().all(|name| store.has(name));
@@ -490,6 +497,7 @@ impl Pipeline {
                     Err(_) => {}
                 }
             }
+            Event::FetchedAhead(digest) => drop(self.on_disk.insert(digest)),
             Event::SecretsFetched(release, result) => {
                 self.on_secrets_fetched(&release, result).await
             }
@@ -628,10 +636,12 @@ impl Pipeline {
                 .or_else(|| self.slow_start()),
             release: desired.map(|release| release.release.clone()),
             assigned_by: self.assigned_by,
+            switch: self.completed_step(),
         };
 
         let leaving: Vec<u64> = decide::unconfirmed(&view).map(|instance| instance.id).collect();
         let version = self.context.reports.put(report);
+        self.note_progress(progress);
         for id in leaving {
             self.departures.entry(id).or_insert(version);
         }

@@ -50,5 +50,6 @@ fn release_in(journal: Journal) -> Option<DesiredRelease> {
         services,
         beside: None,
         healing: None,
+        switch: None,
     })
 }

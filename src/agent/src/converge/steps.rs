@@ -80,6 +80,7 @@ impl Pipeline {
                 return self.commit(journal).await;
             }
             Step::Drain(id) => self.drain(id).await,
+            Step::CheckConnections(id) => self.check_connections(id).await,
             Step::Stop(id) => self.stop(id),
             Step::Forget(id) => return self.forget(id).await,
             Step::Retire => {
@@ -375,7 +376,7 @@ impl Pipeline {
 
     /// False only if nobody is connected to a port of the instance. Gateways close a connection
     /// that has been idle for a second, so one that is open may carry a request.
-    async fn may_have_connections(&self, id: u64) -> bool {
+    pub(super) async fn may_have_connections(&self, id: u64) -> bool {
         let Some(instance) = self.journal.instance(id) else { return true };
         let Some(pid) = self.watchers.get(&id).and_then(Watcher::command_pid) else { return true };
         let ports =

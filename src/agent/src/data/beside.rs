@@ -24,7 +24,7 @@ use nix::{
 use tokio_util::sync::CancellationToken;
 
 use super::{error::DataError, site::Site};
-use swell_sandbox::{scrub::Scrubber, shim::ShimSecrets};
+use swell_sandbox::{runtime::ShimRuntime, scrub::Scrubber, shim::ShimSecrets};
 use swell_system::disk_space::check_space;
 
 /// The most output that waits for its reader, and so the longest line.
@@ -51,11 +51,20 @@ pub(super) struct Beside {
 impl Beside {
     /// That of the command which runs under the shim in `shim`. Failures never quote `secrets`.
     pub fn instance(site: &Site, shim: PathBuf, secrets: &ShimSecrets) -> Self {
-        let runtime = site.context.runtime.clone();
+        Self::of(site.context.runtime.clone(), site.cancel.clone(), shim, secrets)
+    }
+
+    /// Like [`Self::instance`], for programs that end with `cancel`.
+    pub fn of(
+        runtime: ShimRuntime,
+        cancel: CancellationToken,
+        shim: PathBuf,
+        secrets: &ShimSecrets,
+    ) -> Self {
         let variables = secrets.env.values().map(String::as_bytes);
         Self {
             confine: Box::new(move |words| runtime.command_beside(&shim, words).into_std()),
-            cancel: site.cancel.clone(),
+            cancel,
             scrubber: Scrubber::new(variables.chain(secrets.files.values().map(Vec::as_slice))),
             guarded: Vec::new(),
         }

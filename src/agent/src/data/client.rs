@@ -14,7 +14,7 @@ use crate::{
     context::Context,
     delivery::calls::{Refused, call_with_bytes, encode},
 };
-use swell_records::data::VolumeKey;
+use swell_records::{clone::CloneKey, data::VolumeKey};
 use swell_snapshots::Objects;
 use swell_values::digest::Digest;
 use swell_wire::data::DIGESTS_MAX;
@@ -27,6 +27,8 @@ const RETRY_FOR: Duration = Duration::from_secs(300);
 pub(crate) struct Client {
     pub context: Arc<Context>,
     pub volume: VolumeKey,
+    /// The clone on whose behalf it asks, if any.
+    pub clone: Option<CloneKey>,
     pub cancel: CancellationToken,
     pub runtime: Handle,
 }
@@ -37,11 +39,32 @@ pub(super) fn path_of(volume: &VolumeKey, step: &str) -> String {
     format!("volumes/{}/{}/{id}/{step}", deployment.pipeline, deployment.environment)
 }
 
+/// The path of a clone's `step` below `/v1/agents`.
+pub(super) fn path_of_clone(clone: &CloneKey, step: &str) -> String {
+    let CloneKey { deployment, id } = clone;
+    format!("clones/{}/{}/{id}/{step}", deployment.pipeline, deployment.environment)
+}
+
+/// Runs `work` to its end, unless `cancel` comes first. An agent that stops cancels its jobs before
+/// its timers go, and a timer that is polled after that panics. So `cancel` is asked first.
+pub(super) fn block_on<T>(
+    runtime: &Handle,
+    cancel: &CancellationToken,
+    work: impl Future<Output = T>,
+) -> Result<T, DataError> {
+    runtime.block_on(async {
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => Err(DataError::other("the job is no longer wanted")),
+            ended = work => Ok(ended),
+        }
+    })
+}
+
 impl Client {
     /// Runs `work` to its end, unless the job is abandoned first.
     pub fn block_on<T>(&self, work: impl Future<Output = T>) -> Result<T, DataError> {
-        let ended = self.runtime.block_on(self.cancel.run_until_cancelled(work));
-        ended.ok_or_else(|| DataError::other("the job is no longer wanted"))
+        block_on(&self.runtime, &self.cancel, work)
     }
 
     /// Sends `body` to `step`, and returns the answer.
@@ -57,7 +80,10 @@ impl Client {
     }
 
     fn post(&self, step: &str, body: Bytes) -> Result<Result<Bytes, Refused>, DataError> {
-        let path = path_of(&self.volume, step);
+        let path = match &self.clone {
+            Some(clone) => path_of_clone(clone, step),
+            None => path_of(&self.volume, step),
+        };
         let answer = call_with_bytes(&self.context.servers, &path, body);
         self.block_on(async { timeout(RETRY_FOR, answer).await })?.map_err(|_| {
             DataError::other(format!(
@@ -88,7 +114,9 @@ impl Objects for Client {
     }
 
     fn get(&self, digest: Digest) -> io::Result<Vec<u8>> {
-        match self.post("get", encode(&digest))? {
+        let wanted =
+            if self.clone.is_some() { encode(&(self.volume.id, digest)) } else { encode(&digest) };
+        match self.post("get", wanted)? {
             Ok(bytes) => Ok(bytes.into()),
             Err(refused) if refused.status == StatusCode::NOT_FOUND => {
                 Err(io::Error::new(io::ErrorKind::NotFound, refused.detail))

@@ -14,6 +14,7 @@ use super::{
     directories::Directories,
     error::DataError,
     postgres,
+    schema::{Column, sqlite_columns},
     site::Site,
     sqlite::{self, Database},
 };
@@ -55,13 +56,18 @@ pub(super) fn fingerprint(site: &Site) -> Result<Fingerprint, DataError> {
     Ok(found?)
 }
 
+/// The columns of the PostgreSQL or the SQLite files in the present directories, table by table.
+pub(super) fn columns(site: &Site) -> Result<Vec<Column>, DataError> {
+    let directories = site.directories()?;
+    match postgres::columns(site, &directories)? {
+        Some(columns) => Ok(columns),
+        None => Ok(Search::of(&directories)?.columns),
+    }
+}
+
 /// The fingerprint of directories with SQLite databases and plain files.
 fn of_files(directories: &Directories) -> io::Result<Fingerprint> {
-    let mut search = Search { allowance: Cell::new(sqlite::READ_BYTES_MAX), ..Search::default() };
-    for directory in directories.iter() {
-        search.add_directory(&open_top(&directory.real)?, &directory.name)?;
-    }
-
+    let search = Search::of(directories)?;
     let digest = |lines: Vec<String>| Digest::of(lines.join("\0").as_bytes());
     Ok(Fingerprint {
         schema: (!search.schemas.is_empty()).then(|| digest(search.schemas)),
@@ -76,6 +82,7 @@ struct Search {
     schemas: Vec<String>,
     applied: Vec<String>,
     contents: Vec<String>,
+    columns: Vec<Column>,
     /// Whether `contents` leaves something out.
     is_incomplete: bool,
     /// The bytes that may still be read from SQLite files.
@@ -83,6 +90,14 @@ struct Search {
 }
 
 impl Search {
+    fn of(directories: &Directories) -> io::Result<Self> {
+        let mut search = Self { allowance: Cell::new(sqlite::READ_BYTES_MAX), ..Self::default() };
+        for directory in directories.iter() {
+            search.add_directory(&open_top(&directory.real)?, &directory.name)?;
+        }
+        Ok(search)
+    }
+
     fn add_directory(&mut self, top: &File, name: &str) -> io::Result<()> {
         let mut left = ENTRIES_MAX;
         let mut ahead = VecDeque::from([PathBuf::from(".")]);
@@ -135,8 +150,11 @@ impl Search {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             wal => Some(wal?),
         };
-        let Fingerprint { schema, applied, contents } =
-            Database::open(file, wal, &self.allowance)?.fingerprint()?;
+        let database = Database::open(file, wal, &self.allowance)?;
+        for (table, sql) in database.tables()? {
+            self.columns.extend(sqlite_columns(&name, &table, &sql));
+        }
+        let Fingerprint { schema, applied, contents } = database.fingerprint()?;
         let line = |digest: Digest| format!("{name} {digest}");
         self.schemas.extend(schema.map(line));
         self.applied.extend(applied.map(line));

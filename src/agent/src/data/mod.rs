@@ -2,6 +2,7 @@
 //! in their place. There is one worker for each volume that a server lists or that has a directory
 //! on disk. Every job can be repeated after the agent was killed at any line.
 //!
+//! - `clones`: runs sealed copies of an application
 //! - `worker`: follows the orders of one volume
 //! - `lanes`: which jobs run at once
 //! - `jobs`: carries out a job, and cleans up after it
@@ -10,6 +11,7 @@
 //! - `stage`: downloads a snapshot, and builds its directories
 //! - `install`: puts those in the place of the present ones
 //! - `postgres`: base backups, the WAL, and recovery
+//! - `schema`: the columns of a database, and the changes that may break a release
 //! - `sqlite`: reads the tables of a SQLite file
 //! - `migration_tools`: the tables in which those list their applied steps
 //! - `beneath`: opens a service's files without following links
@@ -19,6 +21,7 @@
 //! - `pause`: freezes the users of the data for the last pass of a copy
 //! - `users`: the instances and tasks that use the data
 //! - `site`: what a job knows about its volume
+//! - `seal`: what keeps a clone apart from the real deployment
 //! - `progress`: the record of a restore or a move, and the steps of its install
 //! - `swap`: replaces one directory
 //! - `mirror`: copies directories that are in use
@@ -39,10 +42,12 @@
 //! - an install: `agent::data_install_recorded` (before each of four steps), `agent::data_renamed`
 //!   (at least twice), `agent::data_installed`
 //! - every job, before its report: `agent::data_job_ended`
+//! - a clone: `agent::clone_staged`, `agent::clone_migrating`
 
 mod beneath;
 mod beside;
 mod client;
+mod clones;
 mod contents;
 mod directories;
 mod dump;
@@ -57,6 +62,8 @@ mod pause;
 mod places;
 mod postgres;
 mod progress;
+mod schema;
+mod seal;
 mod site;
 mod snapshot;
 mod sqlite;
@@ -75,6 +82,7 @@ use tokio::{task::JoinSet, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
+pub(crate) use self::clones::{OpenClones, run as run_clones};
 use self::{
     lanes::Lanes,
     places::{Places, VOLUMES},

@@ -10,7 +10,13 @@ use std::{
 use nix::unistd::{getegid, geteuid};
 use tokio_util::sync::CancellationToken;
 
-use super::{client::Client, directories::Directories, error::DataError, places::Places};
+use super::{
+    client::Client,
+    directories::Directories,
+    error::DataError,
+    places::Places,
+    seal::{InClone, Seal},
+};
 use crate::{
     context::Context,
     converge::recover::load_journal,
@@ -37,6 +43,8 @@ pub(crate) struct Site {
     pub objects: Client,
     /// Canceled when the job is no longer wanted, or the agent stops.
     pub cancel: CancellationToken,
+    /// Set if the job works on a copy in a clone. It then never touches the volume itself.
+    pub in_clone: Option<InClone>,
 }
 
 /// The instance that serves the volume.
@@ -57,11 +65,19 @@ impl Site {
         let objects = Client {
             context: Arc::clone(&context),
             volume: volume.clone(),
+            clone: None,
             cancel: cancel.clone(),
             runtime: tokio::runtime::Handle::current(),
         };
         let key = DataKey::from_bytes(spec.key);
-        Self { context, volume, orders: spec.orders, key, objects, cancel }
+        Self { context, volume, orders: spec.orders, key, objects, cancel, in_clone: None }
+    }
+
+    /// Turns this into the site of the volume's copy in the clone of `seal`.
+    pub fn sealed(mut self, seal: Arc<Seal>) -> Self {
+        self.objects.clone = Some(seal.key.clone());
+        let in_clone = InClone { seal, staged: Default::default(), running: Default::default() };
+        Self { in_clone: Some(in_clone), ..self }
     }
 
     /// Runs `work` to its end. Drops it and fails if the job is abandoned first.
@@ -115,6 +131,9 @@ impl Site {
     /// The present directories. Fails if a service would be refused to start on them. Leaves out
     /// those that were never created.
     pub fn directories(&self) -> Result<Directories, DataError> {
+        if let Some(in_clone) = &self.in_clone {
+            return Ok(in_clone.staged.get().cloned().unwrap_or_default());
+        }
         let confinement = &self.context.host.confinement;
         let mut found = BTreeMap::new();
         for instance in self.instances() {
@@ -130,7 +149,14 @@ impl Site {
     /// The owner of the data, whose id is claimed if it is new here. None without isolation.
     pub fn owner(&self) -> Result<Option<Owner>, DataError> {
         let confinement = &self.context.host.confinement;
-        Ok(confinement.data_owner(&self.volume.deployment, &self.instance()?)?)
+        let id = &self.volume.deployment;
+        let instance = self.instance()?;
+        Ok(match &self.in_clone {
+            Some(InClone { seal, .. }) => {
+                Some(confinement.owner_in_clone(id, &instance.settings.settings, seal.user))
+            }
+            None => confinement.data_owner(id, &instance)?,
+        })
     }
 
     /// The ids that the deployment's own files have on this target.
@@ -141,6 +167,10 @@ impl Site {
 
     /// The running instance of the volume's service, preferably the current one.
     pub fn running(&self) -> Option<Running> {
+        if let Some(in_clone) = &self.in_clone {
+            let (instance, shim) = in_clone.running.lock().clone()?;
+            return Some(Running { instance, shim });
+        }
         let folder = self.context.layout().folder(&self.volume.deployment);
         let mut instances = load_journal(&folder).ok()?.instances;
         instances.retain(|instance| instance.service == self.orders.service);
@@ -162,6 +192,9 @@ impl Site {
     ) -> Result<Isolation, DataError> {
         let Context { host, layers, .. } = &*self.context;
         let id = &self.volume.deployment;
+        if let Some(InClone { seal, .. }) = &self.in_clone {
+            return seal.isolate(&self.context, id, release, instance, staged.by_path());
+        }
         Ok(host.confinement.prepare_on(id, release.into(), layers, instance, staged.by_path())?)
     }
 
@@ -174,12 +207,18 @@ impl Site {
 
     /// Where the volume's jobs keep their files.
     pub fn places(&self) -> Places {
-        Places::of(&self.context, &self.volume)
+        match &self.in_clone {
+            Some(InClone { seal, .. }) => Seal::places(&self.context, &seal.folder, self.volume.id),
+            None => Places::of(&self.context, &self.volume),
+        }
     }
 
     /// The secrets of the volume's service, for a shim that runs `instance`.
     pub fn secrets(&self, instance: &Instance) -> Result<ShimSecrets, DataError> {
-        let values: AttemptSecrets = self.objects.call("secrets", &())?;
+        let values: AttemptSecrets = match self.in_clone {
+            Some(_) => self.objects.call("secrets", &instance.release)?,
+            None => self.objects.call("secrets", &())?,
+        };
         Ok(for_shim(instance, Some(&values))?)
     }
 

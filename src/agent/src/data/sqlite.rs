@@ -106,6 +106,17 @@ impl<'a> Database<'a> {
         Ok(Fingerprint { schema: Some(schema), applied: has_list.then_some(applied), contents })
     }
 
+    /// The name of each table, with the statement that would create it.
+    pub fn tables(&self) -> io::Result<Vec<(String, String)>> {
+        let mut rows = Vec::new();
+        self.for_each_row(1, |_, record| SchemaRow::parse(record).map(|row| rows.push(row)))?;
+        rows.retain(|row| {
+            row.kind == b"table" && row.root != 0 && !row.name.starts_with("sqlite_")
+        });
+        let with_sql = |row: SchemaRow| (row.name, String::from_utf8_lossy(&row.sql).into_owned());
+        Ok(rows.into_iter().map(with_sql).collect())
+    }
+
     /// The digest of all rows of `tables`.
     fn digest_of<'r>(&self, tables: impl IntoIterator<Item = &'r SchemaRow>) -> io::Result<Digest> {
         let mut digest = Digest::default();

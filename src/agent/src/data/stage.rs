@@ -56,7 +56,11 @@ pub(super) fn stage(site: &Site, source: &Source) -> Result<(), DataError> {
 
     Progress::forget(&places)?;
     places.clear(Purpose::Staged)?;
-    let directories = build(site, source)?;
+    let directories = build(site, source, &replaceable(site)?)?;
+    for Directory { real, .. } in directories.iter() {
+        let synced = fs::File::open(real).and_then(|folder| Ok(nix::unistd::syncfs(folder)?));
+        synced.map_err(failed("write", real))?;
+    }
     crash::point("agent::data_built");
     let state = State::Staged { source: source.clone(), directories };
     Progress { transfer, state }.save(&places)?;
@@ -64,24 +68,29 @@ pub(super) fn stage(site: &Site, source: &Source) -> Result<(), DataError> {
     Ok(())
 }
 
-fn build(site: &Site, source: &Source) -> Result<Directories, DataError> {
-    let present = replaceable(site)?;
-    check_room_in(&site.places(), &present, source.bytes)?;
-    let staged = make_empty(site, &present)?;
+/// Builds the directories of a clone, with the data of `source` or else empty.
+pub(super) fn stage_copy(site: &Site, source: Option<&Source>) -> Result<Directories, DataError> {
+    let named = site.named_directories();
+    if let Some(source) = source {
+        return build(site, source, &named);
+    }
+    let staged = make_empty(site, &named)?;
+    make_nested(site, &staged)?;
+    Ok(staged)
+}
+
+fn build(site: &Site, source: &Source, present: &Directories) -> Result<Directories, DataError> {
+    check_room_in(&site.places(), present, source.bytes)?;
+    let staged = make_empty(site, present)?;
     if source.method == Method::Dump {
         make_nested(site, &staged)?;
         dump::load(site, source, &staged)?;
     } else {
-        unpack(site, source, &Cache::of(site, &present)?, &staged)?;
+        unpack(site, source, &Cache::of(site, present)?, &staged)?;
     }
     crash::point("agent::data_unpacked");
     make_nested(site, &staged)?;
     postgres::recover(site, source, &staged)?;
-
-    for Directory { real, .. } in staged.iter() {
-        let synced = fs::File::open(real).and_then(|folder| Ok(nix::unistd::syncfs(folder)?));
-        synced.map_err(failed("write", real))?;
-    }
     Ok(staged)
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn departure_of(instance: &Instance, desired: &Desired) -> Departure 
 
 /// Like [`departure_of`], for an instance that may not have been switched to.
 pub(crate) fn departure_in(view: &View<'_>, instance: &Instance, desired: &Desired) -> Departure {
-    let served = instance.served || may_serve_early(view, instance);
+    let served = instance.served || view.is_awaited || may_serve_early(view, instance);
     departure_of(&Instance { served, ..instance.clone() }, desired)
 }
 
@@ -75,6 +75,9 @@ pub(super) fn must_run(view: &View<'_>, instance: &Instance) -> bool {
 /// How often an accessory looks whether its application has stopped.
 const APPLICATION_CHECKED_EVERY_MS: u64 = 250;
 
+/// The longest drain while gateways hold requests. It ends earlier if nobody is connected.
+const AWAITED_DRAIN_MS_MAX: u64 = 5000;
+
 /// The next step for the leaving instances.
 pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
     for instance in view.leaving().filter(|instance| !returns(view, instance)) {
@@ -99,9 +102,16 @@ pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
             }
             Process::Up { stopping: false, .. } => {
                 let may_serve = instance.served && !observed.is_unused;
-                let drain_ms = if may_serve { instance.settings.settings.stop.drain.0 } else { 0 };
+                let mut drain_ms =
+                    if may_serve { instance.settings.settings.stop.drain.0 } else { 0 };
+                if view.is_awaited {
+                    drain_ms = drain_ms.min(AWAITED_DRAIN_MS_MAX);
+                }
                 if alarm.is_due(observed.draining_since.saturating_add(drain_ms)) {
                     return Some(Step::Stop(instance.id));
+                }
+                if view.is_awaited && alarm.is_due(observed.retry_at) {
+                    return Some(Step::CheckConnections(instance.id));
                 }
             }
             Process::Down { .. } | Process::Up { stopping: true, .. } => {}

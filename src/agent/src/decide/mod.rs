@@ -333,7 +333,7 @@ fn removals(view: &View<'_>) -> Option<Step> {
     let desired = view.desired.release().map(|release| release.artifact);
     let is_needed = |digest: &&Digest| {
         view.journal.activated.contains(digest)
-            || desired == Some(**digest)
+            || [desired, view.upcoming].contains(&Some(**digest))
             || view.journal.instances.iter().any(|instance| instance.artifact == **digest)
     };
     view.on_disk.iter().find(|digest| !is_needed(digest)).map(|digest| Step::Remove(*digest))

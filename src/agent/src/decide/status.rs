@@ -107,6 +107,7 @@ pub(crate) fn instance_state(view: &View<'_>, instance: &Instance) -> Option<Ins
     Some(match instance.role {
         Role::Leaving => InstanceState::Draining,
         _ if stopping => InstanceState::Unhealthy,
+        Role::New | Role::Joining if view.is_awaited && answers => InstanceState::Serving,
         Role::New
             if may_serve_early(view, instance)
                 && is_ready(view, instance, &mut Alarm::new(view)) =>

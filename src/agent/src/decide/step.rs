@@ -60,6 +60,8 @@ pub(crate) enum Step {
     Reinstate(u64),
     /// Lets a leaving instance drain, now that its departure is confirmed.
     Drain(u64),
+    /// Finds out whether anybody is still connected to a draining instance.
+    CheckConnections(u64),
     /// Asks an instance to exit.
     Stop(u64),
     /// Cleans up after an instance whose process is gone, and removes it from the journal.

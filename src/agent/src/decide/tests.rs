@@ -78,6 +78,7 @@ fn release(number: u64, with_worker: bool) -> DesiredRelease {
         services,
         beside: None,
         healing: None,
+        switch: None,
     }
 }
 
@@ -164,6 +165,8 @@ impl World {
 
     fn view(&self) -> View<'_> {
         View {
+            is_awaited: false,
+            upcoming: None,
             now: self.now,
             desired: &self.desired,
             is_fenced: false,
@@ -365,6 +368,7 @@ impl World {
             Step::Reinstate(id) => {
                 self.journal.reinstate(id, |instance| departure_of(instance, &self.desired))
             }
+            Step::CheckConnections(id) => self.observed.get_mut(&id).unwrap().is_unused = true,
             Step::Drain(id) => {
                 self.journal.instance_mut(id).unwrap().departure = Departure::Confirmed;
                 self.observed.get_mut(&id).unwrap().draining_since = self.now;

@@ -158,6 +158,11 @@ pub(crate) struct View<'a> {
     pub is_fenced: bool,
     /// Whether this is an accessory whose application is leaving the target too, and still runs.
     pub awaits_application: bool,
+    /// Whether a switch has stopped this target's instances, and none has proven itself since.
+    /// Gateways then hold requests.
+    pub is_awaited: bool,
+    /// The artifact that a switch is about to start.
+    pub upcoming: Option<Digest>,
     /// The services of the desired release that may not run on this target.
     pub refused: &'a BTreeMap<ServiceName, Refusal>,
     /// Whether the secrets of the desired release are still to be fetched.

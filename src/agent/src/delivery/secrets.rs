@@ -354,6 +354,7 @@ mod tests {
             services: [(name("api"), service)].into(),
             beside: None,
             healing: None,
+            switch: None,
         }
     }
 

@@ -204,6 +204,57 @@ impl Confinement {
         Ok(self.isolate(deployment, release, layers, instance, user, writable))
     }
 
+    /// Claims the user id of the clone in `folder`. None if instances are not isolated.
+    pub fn claim_clone_id(&self, folder: &Path) -> io::Result<Option<u32>> {
+        self.ids.as_ref().map(|ids| ids.claim(folder, false)).transpose()
+    }
+
+    /// The owner of the data of `service` in a clone with the user `id`.
+    pub fn owner_in_clone(&self, deployment: &DeploymentId, service: &Service, id: u32) -> Owner {
+        let has_image_users = service.user.is_none() && self.has_image_users(deployment, service);
+        Owner { uid: id.into(), gid: id.into(), has_image_users }
+    }
+
+    /// Like [`Self::prepare_on`], in a clone with the user `id`. The instance gets none of this
+    /// target's grants, because each of them leads to something that is real.
+    pub fn prepare_sealed(
+        &self,
+        deployment: &DeploymentId,
+        release: PathBuf,
+        layers: &Layers,
+        instance: &Instance,
+        (id, writable): (u32, BTreeMap<PathBuf, PathBuf>),
+    ) -> Result<ProcessSpec, Refusal> {
+        let service = &instance.settings.settings;
+        if let Some(image) = &service.pinned {
+            self.admit_image(&instance.service, service, image)?;
+        }
+        let account = Account::Dynamic { name: format!("swell-{}", deployment.pipeline), id };
+        let user = Some((account, self.owner_in_clone(deployment, service, id)));
+        match self.isolate(deployment, release, layers, instance, user, writable) {
+            Isolation::Process(process) => Ok(ProcessSpec {
+                groups: Default::default(),
+                capabilities: Default::default(),
+                syscalls: Default::default(),
+                read_only: Default::default(),
+                ..process
+            }),
+            _ => Err(Refusal::new("a clone needs isolation", "run the agent as root")),
+        }
+    }
+
+    /// Whether instances of `deployment` get anything on this target that those of a clone do not.
+    pub fn has_grants(&self, deployment: &DeploymentId) -> bool {
+        self.policy.grants_anything(&deployment.pipeline)
+    }
+
+    fn has_image_users(&self, deployment: &DeploymentId, service: &Service) -> bool {
+        // Capabilities in a user namespace would not apply to the host's network.
+        let grant = self.policy.grant_of(&deployment.pipeline);
+        service.inherits.contains(&ImageSetting::User)
+            && (service.is_private() || grant.capabilities.is_empty())
+    }
+
     /// The owner of the data of `instance`, if the policy admits it. Claims the user id. None if
     /// instances run as the agent's user.
     pub fn data_owner(
@@ -246,9 +297,7 @@ impl Confinement {
             Refusal::new(reason, "check that directory, and `policy.ids` in the agent's file")
         })?;
         let pipeline = &deployment.pipeline;
-        // Capabilities in a user namespace would not apply to the host's network.
-        let has_image_users = service.inherits.contains(&ImageSetting::User)
-            && (service.is_private() || self.policy.grant_of(pipeline).capabilities.is_empty());
+        let has_image_users = self.has_image_users(deployment, service);
         Ok(Some((
             Account::Dynamic { name: format!("swell-{pipeline}"), id },
             Owner { uid: id.into(), gid: id.into(), has_image_users },

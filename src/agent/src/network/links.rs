@@ -102,7 +102,7 @@ impl Namespace {
         Ok(namespace)
     }
 
-    /// Like [`Self::create`], for a namespace that never gets a link.
+    /// Like [`Self::create`], for a namespace that never gets a link to the target.
     pub fn without_rules() -> io::Result<Self> {
         on_own_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
@@ -120,7 +120,7 @@ impl Namespace {
     }
 
     /// Runs `work` inside the namespace.
-    pub fn enter(&self, work: impl FnOnce() -> io::Result<()> + Send) -> io::Result<()> {
+    pub fn enter<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         on_own_thread(|| {
             setns(&self.0, CloneFlags::CLONE_NEWNET)?;
             work()

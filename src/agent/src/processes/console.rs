@@ -19,6 +19,8 @@ const READ_WITHIN: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct Console {
     pub output: watch::Sender<OutputPart>,
+    /// The highest offset of the output that a reader has asked for.
+    pub asked: watch::Sender<u64>,
     input: Mutex<InputPipe>,
 }
 
@@ -86,6 +88,7 @@ impl Consoles {
         let console = self.0.lock().get(&AttemptKey { task: id, attempt }).cloned()?;
         match exchange {
             TaskExchange::Read { offset, .. } => {
+                console.asked.send_modify(|asked| *asked = offset.max(*asked));
                 let mut output = console.output.subscribe();
                 // Drop this reference, so that the wait ends early when the attempt ends and drops
                 // the last one.

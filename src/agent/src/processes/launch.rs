@@ -12,10 +12,10 @@ use crate::{
     state::journal::Instance,
 };
 use swell_pipeline_file::{InterpolationError, SecretUse, Variable, expand};
-use swell_records::{fleet::TargetInfo, image::IMAGES_ONLY_FILE};
+use swell_records::{fleet::TargetInfo, image::IMAGES_ONLY_FILE, task::TaskExit};
 use swell_sandbox::{
     cgroup::Limits,
-    shim::{DEFAULT_PATH, Isolation, SECRETS_FOLDER, ShimSpec, StopPolicy},
+    shim::{DEFAULT_PATH, ExitRecord, Isolation, Outcome, SECRETS_FOLDER, ShimSpec, StopPolicy},
     spool::OutputPolicy,
 };
 use swell_values::ids::{DeploymentId, PipelineName};
@@ -142,6 +142,19 @@ impl Launch {
             output: OutputPolicy::Rotate { file_bytes: OUTPUT_FILE_BYTES },
             cgroup: self.cgroup.clone(),
         }
+    }
+}
+
+/// How a command has ended, by the record of its shim.
+pub(crate) fn exit_of(record: ExitRecord) -> TaskExit {
+    match record.outcome {
+        Outcome::Failed(failure) => TaskExit::NotStarted(failure.why),
+        Outcome::Exited(0) if !record.stopped => TaskExit::Status(0),
+        _ if record.timed_out => TaskExit::TimedOut,
+        _ if record.stopped => TaskExit::Stopped,
+        _ if record.oom_killed => TaskExit::OutOfMemory,
+        Outcome::Exited(status) => TaskExit::Status(status),
+        Outcome::Signaled(signal) => TaskExit::Signal(signal),
     }
 }
 

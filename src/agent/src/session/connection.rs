@@ -257,6 +257,7 @@ async fn handle_message(
         }
         ServerToAgent::Distribution(plan) => context.distributor.set_plan(plan),
         ServerToAgent::Tasks(tasks) => drop(context.assigned_tasks.send_replace(tasks)),
+        ServerToAgent::Clones(clones) => drop(context.assigned_clones.send_replace(clones)),
         ServerToAgent::Volumes(volumes) => drop(context.assigned_volumes.send_replace(volumes)),
         ServerToAgent::Flags { state_version, values } => {
             context.flags.update(state_version, values)

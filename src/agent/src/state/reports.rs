@@ -311,6 +311,7 @@ mod tests {
             serving: false,
             instances: vec![],
             failure: None,
+            switch: None,
         }
     }
 

@@ -19,23 +19,28 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::relay::Relay;
 use crate::{
     config::refusal::Refusal,
     context::Context,
+    data::OpenClones,
     delivery::{
         calls::{Refused, call},
         deliver::deliver,
         secrets::for_shim,
     },
     network::Starting,
-    processes::{console::Console, launch::Launch},
+    processes::{
+        console::Console,
+        launch::{Launch, exit_of},
+    },
     state::{attempt_key::AttemptKey, data_use::Span, journal::Instance, layers},
 };
 use swell_records::task::{Input, TaskExit};
 use swell_sandbox::{
     runtime::{self, ShimHandle, ShimStatus},
-    shim::{ExitRecord, INPUT_FILE, Outcome, ShimSecrets, ShimSpec},
-    spool::SpoolReader,
+    shim::{INPUT_FILE, ShimSecrets, ShimSpec},
+    spool::OutputPolicy,
 };
 use swell_system::{crash, error_chain::chain, removal::remove_tree};
 use swell_values::secret::AttemptSecrets;
@@ -46,21 +51,20 @@ use swell_wire::{
 
 /// Time between two reads of a command's output.
 const READ_EVERY: Duration = Duration::from_millis(25);
-/// Maximum frames of output in one read.
-const FRAMES_MAX: usize = 256;
 const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) struct Attempt {
     context: Arc<Context>,
+    clones: OpenClones,
     key: AttemptKey,
     folder: PathBuf,
     console: Arc<Console>,
 }
 
 impl Attempt {
-    pub fn new(context: Arc<Context>, key: AttemptKey) -> Self {
+    pub fn new(context: Arc<Context>, clones: OpenClones, key: AttemptKey) -> Self {
         let folder = context.data_dir.join("tasks").join(key.folder_name());
-        Self { console: context.consoles.open(key), context, key, folder }
+        Self { console: context.consoles.open(key), context, clones, key, folder }
     }
 
     /// Runs the attempt until the servers have its result or no longer want it, and then removes
@@ -74,7 +78,7 @@ impl Attempt {
         }
 
         self.context.consoles.close(self.key);
-        let Self { context, key, folder, console } = self;
+        let Self { context, key, folder, console, .. } = self;
         drop(console);
         if let Err(error) = runtime::clear(&folder.join("shim")).await {
             return tracing::error!(task = %key.task, error = chain(&error), "failed to end what is left of a task");
@@ -105,7 +109,7 @@ impl Attempt {
         let spec = match self.spec().await {
             Err(refused) if refused.is_forgotten() => {
                 let running = runtime::adopt(&self.folder.join("shim")).await.ok().flatten()?;
-                return Some(self.watch(Some(running)).await);
+                return Some(self.watch(Some(running), false).await);
             }
             spec => spec.ok()?,
         };
@@ -116,18 +120,18 @@ impl Attempt {
         // restarted agent has forgotten its reservations. A conflict can only refuse a task that
         // has not started.
         let id = spec.release.deployment_id();
-        let mut refused =
-            self.context.exclusive.hold(&id, Some(self.key), &[], Some(&spec.release));
+        let wanted = spec.clone.is_none().then_some(&spec.release);
+        let mut refused = self.context.exclusive.hold(&id, Some(self.key), &[], wanted);
         let shim = self.folder.join("shim");
         if spec.is_started && spec.input.is_some() {
             // The command's input was cut off when the previous agent exited, so even a successful
             // command may have done only part of its work.
-            self.watch(None).await;
+            self.watch(None, is_rows(&spec)).await;
             return Some(TaskExit::Vanished);
         }
 
         if spec.is_started {
-            return Some(self.watch(runtime::adopt(&shim).await.ok().flatten()).await);
+            return Some(self.watch(runtime::adopt(&shim).await.ok().flatten(), false).await);
         }
         if let Some((_, Refusal { reason, hint, .. })) = refused.pop_first() {
             return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
@@ -139,7 +143,7 @@ impl Attempt {
             prepared = self.prepare(&spec) => prepared,
             () = self.until_unwanted(false) => return None,
         };
-        let (shim_spec, secrets, _network, start) = match prepared {
+        let (shim_spec, secrets, held) = match prepared {
             Ok(prepared) => prepared,
             Err(Refusal { reason, hint, .. }) => {
                 return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
@@ -160,11 +164,11 @@ impl Attempt {
 
         crash::point("agent::task_committed");
         let handle = self.context.runtime.start_with_secrets(&shim, &shim_spec, &secrets).await;
-        drop(start);
+        let _network = held.map(|(network, _start)| network);
         crash::point("agent::task_started");
         let handle =
             handle.inspect_err(|error| tracing::error!(task = %self.key.task, error = chain(error), "failed to start a task"));
-        Some(self.watch(handle.ok()).await)
+        Some(self.watch(handle.ok(), is_rows(&spec)).await)
     }
 
     /// Fetches the attempt's specification from the latest state. Refused if the attempt is over.
@@ -206,7 +210,7 @@ impl Attempt {
     async fn prepare(
         &self,
         spec: &TaskSpec,
-    ) -> Result<(ShimSpec, ShimSecrets, Starting, Span), Refusal> {
+    ) -> Result<(ShimSpec, ShimSecrets, Option<(Starting, Span)>), Refusal> {
         let context = &self.context;
         let release = &spec.release;
         if spec.is_manual && !context.host.confinement.policy.allow_run {
@@ -224,6 +228,11 @@ impl Attempt {
             Refusal::new(refused.detail, "`swell secret ls` shows the scope of each secret")
         })?;
         let secrets = for_shim(&instance, Some(&values))?;
+        if let Some(clone) = &spec.clone {
+            let shim = self.clones.confine(clone, id, instance, files).await?;
+            return Ok((self.with_input(shim, spec), secrets, None));
+        }
+
         let context = Arc::clone(context);
         let (shim, start) = run_blocking(move || {
             let start = context.begin_start(&id, &instance)?;
@@ -233,13 +242,7 @@ impl Attempt {
         })
         .await?;
 
-        let mut shim = ShimSpec { time_limit: Some(spec.timeout), input: spec.input, ..shim };
-        shim.cgroup += &format!("-task-{}", self.key.attempt);
-        if matches!(spec.input, Some(Input::Terminal { .. })) {
-            shim.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
-        }
-        self.console.connect(self.folder.join("shim").join(INPUT_FILE));
-
+        let mut shim = self.with_input(shim, spec);
         let instance = self.instance(release)?;
         let shim_dir = self.folder.join("shim");
         let network =
@@ -248,7 +251,21 @@ impl Attempt {
         if !spec.is_manual {
             self.context.forwarding.follow(&shim_dir, &instance).await;
         }
-        Ok((shim, secrets, network, start))
+        Ok((shim, secrets, Some((network, start))))
+    }
+
+    /// Gives `shim` the timeout and the input of the task.
+    fn with_input(&self, shim: ShimSpec, spec: &TaskSpec) -> ShimSpec {
+        let mut shim = ShimSpec { time_limit: Some(spec.timeout), input: spec.input, ..shim };
+        if is_rows(spec) {
+            shim.output = OutputPolicy::Head { limit_bytes: 1 << 30 };
+        }
+        shim.cgroup += &format!("-task-{}", self.key.attempt);
+        if matches!(spec.input, Some(Input::Terminal { .. })) {
+            shim.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
+        }
+        self.console.connect(self.folder.join("shim").join(INPUT_FILE));
+        shim
     }
 
     /// Describes the task as an instance, so that it is launched and confined like a service.
@@ -295,9 +312,9 @@ impl Attempt {
 
     /// Follows the command's output until it exits, and stops the command if the attempt is no
     /// longer wanted.
-    async fn watch(&self, handle: Option<ShimHandle>) -> TaskExit {
+    async fn watch(&self, handle: Option<ShimHandle>, is_rows: bool) -> TaskExit {
         let shim = self.folder.join("shim");
-        let mut reader = SpoolReader::open(&shim, 0);
+        let mut relay = Relay::new(&shim, &self.console, is_rows);
         if let Some(handle) = handle {
             let stop = async {
                 self.until_unwanted(true).await;
@@ -310,7 +327,7 @@ impl Attempt {
             };
             let read = async {
                 loop {
-                    sleep(if self.read(&mut reader) { Duration::ZERO } else { READ_EVERY }).await;
+                    sleep(if relay.read().await { Duration::ZERO } else { READ_EVERY }).await;
                 }
             };
             tokio::select! {
@@ -319,9 +336,14 @@ impl Attempt {
             }
         }
 
-        while self.read(&mut reader) {}
+        while relay.read().await {}
         match runtime::status(&shim).await {
-            Ok(ShimStatus::Exited(record)) => exit_of(record),
+            Ok(ShimStatus::Exited(record)) => {
+                let dropped = record.truncated_bytes;
+                let exit = exit_of(record);
+                relay.finish(exit == TaskExit::Status(0), dropped);
+                exit
+            }
             // Kill leftover processes before the report, which may let another attempt begin.
             _ => {
                 runtime::clear(&shim)
@@ -334,30 +356,11 @@ impl Attempt {
             }
         }
     }
-
-    /// Moves output to the console, and returns whether more is waiting.
-    fn read(&self, reader: &mut SpoolReader) -> bool {
-        let frames: Vec<_> = std::iter::from_fn(|| reader.next_frame().ok().flatten())
-            .take(FRAMES_MAX)
-            .map(|frame| frame.bytes)
-            .collect();
-        if !frames.is_empty() {
-            self.console.output.send_modify(|output| output.append(&frames.concat()));
-        }
-        frames.len() == FRAMES_MAX
-    }
 }
 
-fn exit_of(record: ExitRecord) -> TaskExit {
-    match record.outcome {
-        Outcome::Failed(failure) => TaskExit::NotStarted(failure.why),
-        Outcome::Exited(0) if !record.stopped => TaskExit::Status(0),
-        _ if record.timed_out => TaskExit::TimedOut,
-        _ if record.stopped => TaskExit::Stopped,
-        _ if record.oom_killed => TaskExit::OutOfMemory,
-        Outcome::Exited(status) => TaskExit::Status(status),
-        Outcome::Signaled(signal) => TaskExit::Signal(signal),
-    }
+/// Whether the output is data from a clone, which must arrive whole.
+fn is_rows(spec: &TaskSpec) -> bool {
+    spec.clone.is_some() && spec.input == Some(Input::Pipe)
 }
 
 async fn run_blocking<T: Send + 'static>(

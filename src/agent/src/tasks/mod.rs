@@ -2,8 +2,10 @@
 //! a directory on disk.
 //!
 //! - `attempt`: runs one attempt, from preparing its files to reporting its result
+//! - `relay`: moves its output to those who read it
 
 mod attempt;
+mod relay;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,12 +14,13 @@ use tokio::task::JoinSet;
 use self::attempt::Attempt;
 use crate::{
     context::Context,
+    data::OpenClones,
     state::{attempt_key::AttemptKey, data_folder::names_in},
 };
 
 /// Starts workers until the future is dropped. Their commands keep running after that, and the next
 /// agent adopts them.
-pub(crate) async fn run(context: Arc<Context>) {
+pub(crate) async fn run(context: Arc<Context>, clones: OpenClones) {
     let mut assigned = context.assigned_tasks.subscribe();
     let mut workers = JoinSet::new();
     let mut known = BTreeSet::new();
@@ -28,7 +31,7 @@ pub(crate) async fn run(context: Arc<Context>) {
     loop {
         wanted.extend(assigned.borrow_and_update().iter().map(AttemptKey::of));
         for key in std::mem::take(&mut wanted).into_iter().filter(|key| known.insert(*key)) {
-            let attempt = Attempt::new(Arc::clone(&context), key);
+            let attempt = Attempt::new(Arc::clone(&context), clones.clone(), key);
             workers.spawn(async move {
                 attempt.run().await;
                 key

@@ -14,7 +14,6 @@ use swell_values::{
 };
 use utoipa::{IntoParams, ToSchema};
 
-use super::difference::DifferenceView;
 use super::dockerfile::BuiltImageView;
 use crate::open::Open;
 
@@ -117,27 +116,6 @@ impl ReleaseView {
     pub fn full(release: Release) -> Self {
         Self { file: Some(Open::Known(release.file.clone())), ..Self::brief(&release) }
     }
-}
-
-/// What an approval of a rollout covers. `listCommits` has the commits between its two releases.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct ReviewView {
-    /// The release of the rollout.
-    pub release: ReleaseView,
-    /// The release that it replaces. Null for a first deploy.
-    pub stable: Option<ReleaseView>,
-    /// Name of the environment.
-    pub environment: String,
-    /// Sentences that say who made the artifact, and from what.
-    pub origin: Vec<String>,
-    /// Sentences about everything that the commits do not show.
-    pub warnings: Vec<String>,
-    /// Changed keys of the pipeline file.
-    pub settings: Vec<DifferenceView>,
-    /// Changed version numbers of the secrets that services and tasks get.
-    pub secrets: Vec<DifferenceView>,
-    /// Changed digests of the images of the build and of the services.
-    pub images: Vec<DifferenceView>,
 }
 
 /// An OCI image in which builds can run.

@@ -66,6 +66,12 @@ pub fn summary(event: &Event) -> String {
         EventKind::DataSnapshotRemoved => snapshot("was deleted"),
         EventKind::DataImported => snapshot("was imported"),
         EventKind::DataExported => snapshot("was exported"),
+        EventKind::DataOpened => format!("The data of {volume} was opened in a clone"),
+        EventKind::DataBackupTested => snapshot(match data(DataKey::Verdict) {
+            "healthy" => "was restored into a clone, and was healthy",
+            "failed" => "failed its test in a clone",
+            _ => "could not be tested",
+        }),
         EventKind::DataRestoreStarted => snapshot(&format!("is being restored on {to}")),
         EventKind::DataSnapshotFailed => format!("A snapshot of {volume} failed"),
         EventKind::DataWalBroken => format!("The WAL of {volume} has a gap"),
@@ -84,6 +90,15 @@ pub fn summary(event: &Event) -> String {
         EventKind::RolloutApproved => rollout("was approved"),
         EventKind::RolloutFreezeOverridden => rollout("may begin during the freeze"),
         EventKind::RolloutBakesSkipped => rollout("skips its bakes"),
+        EventKind::RolloutRehearsalStarted => rollout("began its rehearsal"),
+        EventKind::RolloutRehearsed => rollout(match data(DataKey::Verdict) {
+            "stop" => "was stopped by its rehearsal",
+            "switch" => "needs a switch, by its rehearsal",
+            _ => "keeps its usual plan",
+        }),
+        EventKind::RolloutPlanDoubted => rollout("waits for a person to accept its plan"),
+        EventKind::RolloutPlanAccepted => rollout("may go on with the rehearsal's plan"),
+        EventKind::RolloutHoldEnded => rollout("started the old release again"),
         EventKind::RolloutStepRepeated => rollout("repeats its step"),
         EventKind::RolloutBakeChanged => rollout("changed the length of its bake"),
         EventKind::RolloutWithdrawn => {

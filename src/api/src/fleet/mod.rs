@@ -76,6 +76,9 @@ pub struct EnvironmentView {
     pub max_first_wave: Option<String>,
     /// Whether a bake with too few requests pauses the rollout, whatever the pipeline file says.
     pub pause_inconclusive: bool,
+    /// Whether gateways must not record requests for rehearsals.
+    #[serde(default)]
+    pub forbid_recording: bool,
     /// Requirements that releases must meet. Missing unless the environment is protected.
     #[serde(default, deserialize_with = "crate::tolerant::read::<ProtectionView, _, _>")]
     pub protection: Option<ProtectionView>,

@@ -45,6 +45,9 @@ pub struct CreateEnvironment {
     /// Also turns shadow mode off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pause_inconclusive: bool,
+    /// Forbids gateways to record requests. Rehearsals then run without them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forbid_recording: bool,
 }
 
 /// Freeze of an environment.
@@ -90,6 +93,9 @@ pub struct EditEnvironment {
     /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
     /// Also turns shadow mode off.
     pub pause_inconclusive: Option<bool>,
+    /// Forbids gateways to record requests. Rehearsals then run without them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forbid_recording: Option<bool>,
     /// Other environments that may (`true`) or may no longer (`false`) use the same targets while
     /// this one is protected.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -1,9 +1,7 @@
 //! Formats the details of a failure: its reason, the last output and a hint. Does no I/O.
 
 use super::{
-    once::{Once, folded},
-    resource::FollowedResource,
-    words,
+    once::Once, output::output, rehearsal::rehearsal_details, resource::FollowedResource, words,
 };
 use crate::{
     build::BuildView, fleet::failure::FailedTargetView, open::Open, processes::NewErrorView,
@@ -13,12 +11,9 @@ use swell_records::{
     rollout::{FAILURES_KEPT_MAX, RolloutState, Verdict},
     task::TaskState,
 };
-use swell_wire::cause::end_with_causes;
 
 /// How many failed targets are shown.
 const TARGETS_SHOWN_MAX: usize = 3;
-/// How many lines of output are shown for each target.
-const LINES_SHOWN_MAX: usize = 30;
 
 /// The details of a failure; none if nothing failed.
 pub fn failure_details(resource: &FollowedResource) -> Option<String> {
@@ -77,6 +72,17 @@ fn of_rollout(rollout: &RolloutView, once: &mut Once) -> String {
         text += &format!("{} {}: {why}\n", rollout.id, rollout.state);
     }
 
+    // A deploy that has begun has left its rehearsal behind.
+    if let Some(rehearsal) = &rollout.rehearsal
+        && rollout.started_at.is_none()
+        && rehearsal.plan.is_some()
+    {
+        text += once.say(&rehearsal_details(rehearsal)).unwrap_or_default();
+        if stopped {
+            text += &hint(rollout.hint.as_deref().unwrap_or_default(), once);
+        }
+    }
+
     for task in rollout
         .tasks
         .iter()
@@ -130,23 +136,6 @@ pub fn other_failed_targets(failures: &[FailedTargetView], once: &mut Once) -> S
 
 fn hint(hint: &str, once: &mut Once) -> String {
     once.say(hint).map(|hint| format!("  hint: {hint}\n")).unwrap_or_default()
-}
-
-/// The last lines of a program's output and the errors before them, each after a vertical bar.
-fn output(text: &str) -> String {
-    let text = words::printable(text);
-    let lines = folded(&text.trim_end().lines().collect::<Vec<_>>());
-    let kept = end_with_causes(&lines.join("\n"), LINES_SHOWN_MAX, usize::MAX);
-    let skipped = lines.len().saturating_sub(LINES_SHOWN_MAX);
-    let mut shown = if skipped > 0 {
-        format!("  | ({} omitted)\n", words::count(skipped as u64, "line"))
-    } else {
-        String::new()
-    };
-    for line in kept.lines() {
-        shown += &format!("  | {line}\n");
-    }
-    shown
 }
 
 /// Formats an error that began with `rollout`.

@@ -11,7 +11,7 @@ use crate::{
     build::{AttemptView, BuildView},
     open::Open,
     reason::NEXT_STEP,
-    rollout::{Counts, RolloutView, VerdictView},
+    rollout::{Counts, RolloutView, VerdictView, rehearsal::RehearsalState},
 };
 use swell_records::rollout::{RolloutState, Verdict};
 
@@ -105,8 +105,14 @@ fn attempt_changes(id: &str, old: Option<&AttemptView>, new: &AttemptView) -> Ve
 }
 
 fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
-    let mut lines = Vec::new();
     let id = &new.id;
+    let mut lines = Vec::new();
+    if let Some(summary) = passed_rehearsal(new)
+        && old.and_then(passed_rehearsal).is_none()
+    {
+        lines.push(format!("{id} rehearsed: {summary}"));
+    }
+
     // A rollout has no targets or waves before it starts.
     if !new.waves.is_empty() && old.is_none_or(|old| old.waves.is_empty()) {
         lines.push(headline(new));
@@ -172,6 +178,13 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
         lines.push(format!("{id} {} failed: {}", failed.target, failed.failure.reason));
     }
     lines
+}
+
+/// What the rehearsal has found, if the deploy goes on after it. The result of the command tells of
+/// any other rehearsal.
+pub fn passed_rehearsal(rollout: &RolloutView) -> Option<&str> {
+    let rehearsal = rollout.rehearsal.as_ref()?;
+    (rehearsal.state == RehearsalState::Done && !rehearsal.only).then_some(&rehearsal.summary)
 }
 
 /// The line that announces what a rollout will do.

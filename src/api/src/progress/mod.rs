@@ -5,6 +5,8 @@ pub mod failure_details;
 pub mod lines;
 pub mod narrator;
 pub mod once;
+mod output;
+pub mod rehearsal;
 pub mod resource;
 pub mod traffic;
 pub mod words;

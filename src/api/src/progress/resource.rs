@@ -1,11 +1,11 @@
 //! The resources that can be followed, builds and rollouts, with their states and outcomes.
 
-use super::{traffic, words};
+use super::{rehearsal::rehearsal_details, traffic, words};
 use crate::{
     build::BuildView,
     open::Open,
     reason::NEXT_STEP,
-    rollout::RolloutView,
+    rollout::{RolloutView, rehearsal::RehearsalView},
     traffic::domain::{AddressesView, ServiceAddresses},
 };
 use swell_records::{
@@ -15,6 +15,11 @@ use swell_records::{
 
 /// The waits before a rollout's start that are part of a normal deploy, and end by themselves.
 const USUAL_WAITS: [&str; 4] = ["planning", "next-step", "accessory", "snapshot"];
+
+/// The wait for a rehearsal. It is a usual one too, although its hint offers to skip it.
+const REHEARSAL: &str = "rehearsal";
+/// The wait for a person to accept the plan that a rehearsal has chosen.
+const REHEARSAL_DOUBTS: &str = "rehearsal-doubts";
 
 /// How a build or a rollout has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +69,16 @@ impl FollowedResource {
     /// What the resource is doing. That is its state, except that a rollout which waits for a usual
     /// step, such as the first start of its database, is not called blocked.
     pub fn stage(&self) -> String {
-        if self.is_preparing() { "preparing".to_owned() } else { self.state() }
+        match self.wait_code() {
+            Some(REHEARSAL) => "rehearsing".to_owned(),
+            Some(REHEARSAL_DOUBTS) => "waiting".to_owned(),
+            _ if self.is_preparing() => "preparing".to_owned(),
+            _ => self.state(),
+        }
+    }
+
+    fn wait_code(&self) -> Option<&str> {
+        if let Self::Rollout(rollout) = self { rollout.wait_code.as_deref() } else { None }
     }
 
     /// The server gives a hint only if the wait needs more than time.
@@ -112,6 +126,11 @@ impl FollowedResource {
     pub fn waiting(&self) -> Option<String> {
         let reason = self.waits_for()?;
         Some(match self {
+            _ if self.wait_code() == Some(REHEARSAL) => reason.to_owned(),
+            Self::Rollout(rollout) if self.wait_code() == Some(REHEARSAL_DOUBTS) => format!(
+                "{reason}; accept it with `swell promote {0}`, or cancel with `swell abort {0}`",
+                rollout.id
+            ),
             Self::Rollout(rollout) if self.awaits_approval() => {
                 format!("{reason}; approve with `swell approve {}`", rollout.id)
             }
@@ -133,9 +152,9 @@ impl FollowedResource {
         })
     }
 
-    /// Whether it is a rollout that waits for people to approve it.
+    /// Whether it is a rollout that waits for people to approve it, or to accept its plan.
     pub fn awaits_approval(&self) -> bool {
-        matches!(self, Self::Rollout(rollout) if rollout.wait_code.as_deref() == Some("approval"))
+        matches!(self.wait_code(), Some("approval" | REHEARSAL_DOUBTS))
     }
 
     /// When it was requested, in milliseconds since 1970.
@@ -162,6 +181,9 @@ impl FollowedResource {
                     Ending::Failed
                 }
                 Open::Known(RolloutState::Deployed) => Ending::Succeeded,
+                Open::Known(RolloutState::Canceled) if is_rehearsed_only(rollout) => {
+                    Ending::Succeeded
+                }
                 Open::Known(RolloutState::RolledBack) => Ending::RolledBack,
                 Open::Known(RolloutState::Failed) => Ending::RollbackFailed,
                 _ => Ending::Failed,
@@ -210,7 +232,8 @@ impl FollowedResource {
         };
         let details = match self {
             Self::Rollout(rollout) => {
-                unreached_line(rollout).into_iter().chain(traffic::warnings(rollout)).collect()
+                let lines = rehearsal_lines(rollout).into_iter().chain(unreached_line(rollout));
+                lines.chain(traffic::warnings(rollout)).collect()
             }
             Self::Build(_) => Vec::new(),
         };
@@ -328,6 +351,10 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
             let by = rollout.preempted_by.as_deref().unwrap_or("another rollout");
             format!("{by} replaced the rollout of {release} in {environment}")
         }
+        Open::Known(RolloutState::Canceled) if is_rehearsed_only(rollout) => {
+            let took = took(rollout.created_at, rollout.ended_at);
+            return format!("{id}: rehearsed: {release} was not deployed to {environment}{took}");
+        }
         Open::Known(RolloutState::Canceled) => {
             format!("{release} was not deployed to {environment}")
         }
@@ -341,6 +368,23 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
         _ => return format!("{id}: {release} to {environment}, {targets}: {}", rollout.state),
     };
     format!("{id}: {}: {end}{}", rollout.state, took(rollout.created_at, rollout.ended_at))
+}
+
+fn is_rehearsed_only(rollout: &RolloutView) -> bool {
+    rollout.rehearsal.as_ref().is_some_and(RehearsalView::is_success_in_itself)
+}
+
+/// What the result of a successful rollout says about its rehearsal.
+fn rehearsal_lines(rollout: &RolloutView) -> Vec<String> {
+    match &rollout.rehearsal {
+        Some(rehearsal) if rehearsal.is_success_in_itself() => {
+            rehearsal_details(rehearsal).lines().map(str::to_owned).collect()
+        }
+        Some(rehearsal) if rollout.state == RolloutState::Deployed => {
+            rehearsal.not_rehearsed.iter().map(|line| format!("the migration was {line}")).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Names the targets that an ended rollout did not reach.

@@ -43,6 +43,8 @@ impl RemedyButton {
             Remedy::Abort(rollout) => Self::on("abort", rollout),
             Remedy::Resume(rollout) => Self::on("resume", rollout),
             Remedy::Promote { rollout, .. } => Self::on("promote", rollout),
+            Remedy::SkipRehearsal(rollout) => Self::on("skip-rehearsal", rollout),
+            Remedy::AcceptPlan(rollout) => Self::on("accept-plan", rollout),
             Remedy::Approve(rollout) => Self::on("approve", rollout),
             Remedy::OverrideFreeze(rollout) => Self::on("override-freeze", rollout),
             Remedy::ClearQuarantine { environment, release } => {

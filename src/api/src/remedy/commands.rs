@@ -20,6 +20,10 @@ pub(super) fn words(remedy: &Remedy) -> Words {
             let release = option("--release", release.as_ref());
             run("deploy", format!("deploy {}{release}{}", at(deployment), options_of(consent)))
         }
+        Remedy::DeployUnrehearsed { deployment, release } => run(
+            "if the rehearsal is mistaken, deploy without it",
+            format!("deploy {} --release {release} --skip-rehearsal --why TEXT", at(deployment)),
+        ),
         Remedy::DeployFrom { deployment, from } => run(
             &format!("deploy the stable release of {from}"),
             format!("deploy {} --from {from}", at(deployment)),
@@ -72,6 +76,10 @@ pub(super) fn words(remedy: &Remedy) -> Words {
             "if the new release is the fix, give it all users",
             format!("promote {rollout} --all --why TEXT"),
         ),
+        Remedy::SkipRehearsal(rollout) => {
+            run("skip the rehearsal", format!("promote {rollout} --why TEXT"))
+        }
+        Remedy::AcceptPlan(rollout) => run("accept the plan", format!("promote {rollout}")),
         Remedy::EndMaintenance(deployment) => {
             run("let users in again", format!("maintenance off {}", at(deployment)))
         }

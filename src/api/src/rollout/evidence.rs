@@ -14,6 +14,8 @@ pub enum EvidenceView {
     /// The targets of the wave became healthy. `down_before` counts targets that were already down.
     /// `left_out` counts targets that get the release later.
     Converged { healthy: u64, failed: u64, down_before: u64, left_out: u64 },
+    /// Targets did their part of a stage of a switch, apart from the `missing` ones.
+    Switch { ready: u64, missing: TargetSet },
     /// The changed targets were watched for the bake time.
     Baked { healthy: u64, changed: u64, duration_ms: u64 },
     /// More targets failed than allowed, or no target of the wave is healthy.
@@ -60,6 +62,7 @@ impl EvidenceView {
             Evidence::Converged { healthy, failed, down_before, left_out } => {
                 Self::Converged { healthy, failed, down_before, left_out }
             }
+            Evidence::Switch { ready, missing } => Self::Switch { ready, missing: missing.into() },
             Evidence::Baked { healthy, changed, duration } => {
                 Self::Baked { healthy, changed, duration_ms: duration.0 }
             }

@@ -4,7 +4,9 @@
 pub mod evidence;
 pub mod next_step;
 pub mod plan;
+pub mod rehearsal;
 pub mod requests;
+pub mod review;
 pub mod task;
 pub mod wait;
 
@@ -14,15 +16,15 @@ use swell_records::{
     fleet::observation::Progress,
     gate::Gate,
     rollout::{
-        Deployment, Evidence, Purpose, Rollout, RolloutCounts, RolloutHead, RolloutState,
-        SplitPhase, TrafficEvidence, Verdict, VerdictRecord, WaveStatus,
+        BlockReason, Deployment, Evidence, Purpose, Rollout, RolloutCounts, RolloutHead,
+        RolloutState, SplitPhase, TrafficEvidence, Verdict, VerdictRecord, WaitReason, WaveStatus,
     },
 };
 use utoipa::ToSchema;
 
 use self::{
-    evidence::EvidenceView, next_step::next_step, plan::TimingView, task::TaskView,
-    wait::RolloutWait,
+    evidence::EvidenceView, next_step::next_step, plan::TimingView, rehearsal::RehearsalView,
+    task::TaskView, wait::RolloutWait,
 };
 use crate::{
     access::protection::StatementView,
@@ -152,6 +154,9 @@ pub struct RolloutView {
     pub freeze_override: Option<StatementView>,
     /// Who told the rollout to skip all bakes, and why.
     pub bakes_skipped: Option<StatementView>,
+    /// The rehearsal of its migration. Null without a migration, and before the rehearsal begins.
+    #[serde(default)]
+    pub rehearsal: Option<RehearsalView>,
     /// Whether automatic deploys are on hold, and this rollout does not end the hold.
     #[serde(default)]
     pub hold_stays: bool,
@@ -425,6 +430,7 @@ impl RolloutView {
             approvals_missing: 0,
             freeze_override: rollout.clearance.freeze_override.as_ref().map(Into::into),
             bakes_skipped: rollout.clearance.bakes_skipped.as_ref().map(Into::into),
+            rehearsal: RehearsalView::of(rollout),
             hold_stays: false,
             data_at_risk: None,
             addresses: None,
@@ -462,7 +468,7 @@ impl Wait {
 
         Some(match wait? {
             RolloutWait::Reason(wait) => Self {
-                text: reason::wait(&wait, &Compared::of(rollout)),
+                text: wait_text(rollout, &wait),
                 code: wait.code(),
                 needs_person: wait.needs_person(),
             },
@@ -478,6 +484,17 @@ impl Wait {
             },
         })
     }
+}
+
+/// The words of `wait`, with the figures that a person needs to accept a plan.
+fn wait_text(rollout: &Rollout, wait: &WaitReason) -> String {
+    let text = reason::wait(wait, &Compared::of(rollout));
+    if *wait == WaitReason::Blocked(BlockReason::RehearsalDoubts)
+        && let Some(rehearsal) = RehearsalView::of(rollout)
+    {
+        return format!("{text}, because {}", rehearsal.doubts.join(", and "));
+    }
+    text
 }
 
 fn verdict(kept: &VerdictRecord, compared: &Compared) -> VerdictView {

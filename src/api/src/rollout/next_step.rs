@@ -13,6 +13,9 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
     let release = &rollout.release;
     match rollout.state {
         state if state.is_end() => return None,
+        RolloutState::Blocked if rollout.clearance.only_rehearses => {
+            return Some("It ends after its rehearsal, and deploys nothing.".to_owned());
+        }
         RolloutState::Blocked => return Some("It begins as soon as nothing blocks it.".to_owned()),
         RolloutState::RollingBack => {
             let goal = match &rollout.stable {
@@ -29,6 +32,8 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
 
     let waves = &rollout.plan.waves;
     let condition = match rollout.gate {
+        Gate::Fetch => "Once all targets have the release",
+        Gate::StopWorkers | Gate::Hold => "Once they have stopped",
         Gate::Convergence => "Once its targets are healthy",
         Gate::Before | Gate::After => "If the task succeeds",
         Gate::Bake => "If the bake passes",
@@ -51,6 +56,11 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
         Some(step) if step.gate == Gate::Convergence => {
             "the first targets get the release".to_owned()
         }
+        Some(step) if step.gate == Gate::StopWorkers => "the old workers and jobs stop".to_owned(),
+        Some(step) if step.gate == Gate::Hold => {
+            "the old services stop, and gateways hold their requests".to_owned()
+        }
+        Some(step) if step.gate == Gate::Before => "the migration runs".to_owned(),
         Some(step) if step.gate == Gate::After => "the `after` task runs".to_owned(),
         Some(_) => "they are checked".to_owned(),
         None if rollout.wave as usize + 1 < waves.len() => {

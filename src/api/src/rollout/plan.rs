@@ -54,6 +54,9 @@ pub struct PlanView {
     /// Warning about the rollout, such as that a newer release that is marked irreversible has run
     /// in this environment.
     pub warning: Option<String>,
+    /// Sentence that says whether the migration would be rehearsed first. Null without one.
+    #[serde(default)]
+    pub rehearsal: Option<String>,
     /// Sentence that says which services would run both releases at once, where and for how long.
     /// Null if traffic is not split.
     pub capacity: Option<String>,

@@ -170,6 +170,13 @@ pub struct CreateRollout {
     /// Skips every bake. Needs `why`, and an operator in a protected environment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub now: bool,
+    /// Deploys without a rehearsal of the migration. Needs `why`, and an operator in a protected
+    /// environment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_rehearsal: bool,
+    /// Rehearses the migration, and then ends as `canceled` without deploying anything.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rehearse_only: bool,
     /// Says that a person asks for this deploy. Once it has deployed another build, it ends the
     /// hold on automatic deploys, if the caller may lift holds. Scripts leave this out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

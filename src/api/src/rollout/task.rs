@@ -8,7 +8,7 @@ use swell_records::{
 };
 use swell_system::cron::next_time;
 use swell_values::{
-    ids::{EnvironmentName, PipelineName, ServiceName, TargetName},
+    ids::{EnvironmentName, PipelineName, RolloutId, ServiceName, TargetName},
     units::{Millis, Timestamp},
 };
 use utoipa::{IntoParams, ToSchema};
@@ -188,6 +188,9 @@ pub struct TaskOutputView {
     pub next: u64,
     /// Whether no more output follows.
     pub ended: bool,
+    /// Whether the end of the output is missing, because it could not be stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cut_off: bool,
 }
 
 /// Filters of a pipeline's tasks.
@@ -234,6 +237,33 @@ pub struct CreateTask {
     pub target: Option<TargetName>,
     /// Time after which the command is stopped, such as `10m`. Default: the task's timeout, or one
     /// hour.
+    #[schema(value_type = Option<String>)]
+    pub timeout: Option<Millis>,
+    /// Whether the command reads input that is posted to `/v1/tasks/{id}/input`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub input: bool,
+    /// Gives the command a terminal of this size. Implies `input`.
+    pub terminal: Option<TerminalSize>,
+}
+
+/// A command to run on a sealed copy of a volume's data. Give at most one of `at`, `before`,
+/// `snapshot` and `undo`. Without any, the copy has the newest data of the snapshots.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateClone {
+    /// Opens this time, or else the nearest one before it.
+    pub at: Option<u64>,
+    /// Opens the data from before this rollout.
+    #[schema(value_type = Option<String>)]
+    pub before: Option<RolloutId>,
+    /// Opens the snapshot with this number.
+    pub snapshot: Option<u64>,
+    /// Opens the data that the last restore replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undo: bool,
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// Time after which the command is stopped, such as `10m`. Default: one hour.
     #[schema(value_type = Option<String>)]
     pub timeout: Option<Millis>,
     /// Whether the command reads input that is posted to `/v1/tasks/{id}/input`.

@@ -417,6 +417,7 @@ pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
         Evidence::Task { run, .. } => format!("read its whole output with `swell task logs {}`", (*run)?),
         Evidence::Converged { .. }
         | Evidence::Baked { .. }
+        | Evidence::Switch { .. }
         | Evidence::TooManyFailures { .. }
         | Evidence::NoneHealthy { .. }
         | Evidence::NoneReached { .. }
@@ -443,6 +444,7 @@ pub fn awaited(gates: &[Gate]) -> String {
         Gate::Prometheus(place) => format!("gate {} (Prometheus)", u32::from(*place) + 1),
         Gate::Command(place) => format!("gate {} (command)", u32::from(*place) + 1),
         Gate::Before | Gate::After => format!("the {} task", gate.name()),
+        Gate::Fetch | Gate::StopWorkers | Gate::Hold => "the switch".to_owned(),
         Gate::Convergence | Gate::Check | Gate::Bake => format!("the {}", gate.name()),
     };
     format!("the verdict of {}", gates.iter().map(name).collect::<Vec<_>>().join(" and "))
@@ -463,6 +465,7 @@ pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
         Some(Unsplit::InPlace) => {
             "its HTTP services have fixed ports or start in place (the default with `data`), so two releases cannot run side by side"
         }
+        Some(Unsplit::Switch) => "the old release may not survive the migration",
         Some(Unsplit::OldRelease) if settings.fit == Some(BakeFit::Outage) => {
             "the old release is failing, so there is nothing to compare with"
         }
@@ -486,7 +489,10 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
     let release = &rollout.release;
     let mut parts = Vec::new();
     // The watch still compares such a release with the time before.
-    let is_watched = matches!(rollout.settings.unsplit, Some(Unsplit::InPlace | Unsplit::Rolling));
+    let is_watched = matches!(
+        rollout.settings.unsplit,
+        Some(Unsplit::InPlace | Unsplit::Rolling | Unsplit::Switch)
+    );
     let lack = if is_watched { "had no canary" } else { "was not judged by its traffic" };
     let why = unjudged_because(&rollout.settings);
     parts.extend(why.map(|why| format!("{release} {lack}, because {why}")));

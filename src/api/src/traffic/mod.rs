@@ -295,11 +295,20 @@ pub enum GateKind {
     After,
     /// The command of a gate succeeds.
     Command,
+    /// In a switch: all targets have fetched the release.
+    Fetch,
+    /// In a switch: the old release's workers and scheduled jobs have stopped.
+    StopWorkers,
+    /// In a switch: the old release has stopped, and gateways hold its requests.
+    Hold,
 }
 
 impl From<Gate> for GateKind {
     fn from(gate: Gate) -> Self {
         match gate {
+            Gate::Fetch => Self::Fetch,
+            Gate::StopWorkers => Self::StopWorkers,
+            Gate::Hold => Self::Hold,
             Gate::Convergence => Self::Convergence,
             Gate::Check => Self::Check,
             Gate::Bake => Self::Bake,

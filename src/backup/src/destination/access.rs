@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swell_raft::Node;
-use swell_records::data::{Destination, DestinationSettings, VolumeId};
+use swell_records::data::{Destination, DestinationSettings, Volume, VolumeId};
 use swell_security::SealKey;
 use swell_snapshots::{Fallback, Objects as _};
 use swell_values::{digest::Digest, units::Millis};
@@ -64,13 +64,26 @@ impl DestinationAccess {
 
     /// Reads an object of a snapshot. None if the cluster has no destination, or if that certainly
     /// has no intact copy.
-    pub(super) async fn read(&self, digest: Digest) -> Result<Option<Vec<u8>>> {
+    pub async fn read(&self, digest: Digest) -> Result<Option<Vec<u8>>> {
         let access = self.clone();
         spawn_blocking(move || {
             let Some(destination) = Destination::load(&access.node.view())? else {
                 return Ok(None);
             };
             Ok(if_intact(access.lineage(&destination)?.get(digest))?)
+        })
+        .await?
+    }
+
+    /// The destination's record of a volume, which lists what a restore from there could use. None
+    /// if it has no intact one.
+    pub async fn catalog(&self, volume: VolumeId) -> Result<Option<Volume>> {
+        let access = self.clone();
+        spawn_blocking(move || {
+            let Some(destination) = Destination::load(&access.node.view())? else {
+                return Ok(None);
+            };
+            Ok(if_intact(access.lineage(&destination)?.own.catalog(volume))?)
         })
         .await?
     }

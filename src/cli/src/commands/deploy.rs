@@ -46,9 +46,15 @@ pub struct DeployArgs {
     /// Wait for the end of a freeze instead of failing
     #[arg(long)]
     pub queue: bool,
-    /// Skip every bake; probes, approvals and freezes still apply
+    /// Skip every bake, and the rehearsal; probes, approvals and freezes still apply
     #[arg(long, requires = "why")]
     pub now: bool,
+    /// Run the migration without rehearsing it on a copy of the data
+    #[arg(long, requires = "why")]
+    pub skip_rehearsal: bool,
+    /// Rehearse the migration on a copy of the data, and deploy nothing
+    #[arg(long, conflicts_with_all = ["now", "skip_rehearsal"])]
+    pub rehearse_only: bool,
     /// After a restore: run the release's migration, or skip it because it has run
     #[arg(long, value_name = "CHOICE", value_parser = ["run", "skip"])]
     pub migration: Option<String>,
@@ -99,9 +105,10 @@ pub async fn run(context: &Context, args: DeployArgs) -> Result<Exit> {
     let release = args.release.map(|text| choose::release(&args.pipeline, &text)).transpose()?;
     let uploaded = send_upload(context, &client, &args.pipeline, args.upload).await?;
     if let Some(release) = &uploaded
+        && !args.rehearse_only
         && let Some(earlier) =
             earlier_deploy(&client, &args.pipeline, &environment, release).await?
-        && (earlier.view.ended() || !args.now)
+        && (earlier.view.ended() || !(args.now || args.skip_rehearsal))
     {
         context.output.progress(format!("{} is the deploy of this upload", earlier.view.id()));
         return finish::started(context, &client, earlier, &args.follow).await;
@@ -114,7 +121,9 @@ pub async fn run(context: &Context, args: DeployArgs) -> Result<Exit> {
         if_plan: parse_optional(args.if_plan)?,
         queue: args.queue,
         now: args.now,
-        lift_hold: is_typed_by_person(context),
+        skip_rehearsal: args.skip_rehearsal,
+        rehearse_only: args.rehearse_only,
+        lift_hold: is_typed_by_person(context) && !args.rehearse_only,
         migration: parse_optional(args.migration)?,
         allow_empty_data: args.allow_empty_data,
         allow_older: args.allow_older,
@@ -139,6 +148,8 @@ pub(super) fn request(pipeline: &str, environment: &str) -> Result<CreateRollout
         if_plan: None,
         queue: false,
         now: false,
+        skip_rehearsal: false,
+        rehearse_only: false,
         lift_hold: false,
         migration: None,
         allow_empty_data: false,
@@ -187,7 +198,9 @@ async fn earlier_deploy(
     let Some(listed) = newest else { return Ok(None) };
     let rollout = client.send(api::get_rollout(&listed.id)).await?;
     let is_stable = rollout.view.state == RolloutState::Deployed && rollout.view.health.is_some();
-    Ok(if is_stable || !rollout.view.ended { Some(rollout.convert()) } else { None })
+    let only_rehearses = rollout.view.rehearsal.as_ref().is_some_and(|it| it.only);
+    let is_deploying = !rollout.view.ended && !only_rehearses;
+    Ok(if is_stable || is_deploying { Some(rollout.convert()) } else { None })
 }
 
 /// Whether a person runs this command, and not a script. Some CI systems give jobs a terminal.

@@ -106,6 +106,17 @@ pub struct CreateArgs {
     /// decide
     #[arg(long, value_name = "ACTION")]
     pub inconclusive: Option<Inconclusive>,
+    /// Whether gateways may keep a few GET requests, with their cookies, to rehearse migrations
+    /// [default: allow]
+    #[arg(long, value_name = "POLICY")]
+    pub recording: Option<Recording>,
+}
+
+/// Value of `--recording`
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Recording {
+    Allow,
+    Forbid,
 }
 
 /// Value of `--inconclusive`
@@ -144,6 +155,9 @@ pub struct EditArgs {
     /// decide
     #[arg(long, group = "edits", value_name = "ACTION")]
     pub inconclusive: Option<Inconclusive>,
+    /// Whether gateways may keep a few GET requests, with their cookies, to rehearse migrations
+    #[arg(long, group = "edits", value_name = "POLICY")]
+    pub recording: Option<Recording>,
     /// Let this other environment use the same targets while this one is protected; can be repeated
     #[arg(long, group = "edits", value_name = "ENVIRONMENT")]
     pub share_with: Vec<String>,
@@ -174,6 +188,7 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
             min_bake: args.min_bake,
             max_first_wave: args.max_first_wave,
             pause_inconclusive: args.inconclusive == Some(Inconclusive::Pause),
+            forbid_recording: args.recording == Some(Recording::Forbid),
         }),
         EnvCommand::Freeze { name, why } => {
             if why.trim().is_empty() {
@@ -211,6 +226,7 @@ async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
         min_bake: args.min_bake,
         max_first_wave: args.max_first_wave,
         pause_inconclusive: args.inconclusive.map(|action| action == Inconclusive::Pause),
+        forbid_recording: args.recording.map(|policy| policy == Recording::Forbid),
         allow_outage: args.allow_outage,
         allow_data_loss: args.allow_data_loss,
         shares_with,
@@ -325,6 +341,10 @@ fn text(context: &Context, environment: &EnvironmentView) -> String {
         (
             "inconclusive",
             if environment.pause_inconclusive { "pause".to_owned() } else { String::new() },
+        ),
+        (
+            "recording",
+            if environment.forbid_recording { "forbidden".to_owned() } else { String::new() },
         ),
     ];
     info(lines.into_iter().chain(protect::lines(context, environment)))

@@ -85,6 +85,8 @@ fn text(plan: &PlanView) -> String {
         lines.push(format!("blocked: {blocked}"));
     }
 
+    lines.extend(plan.rehearsal.clone());
+
     let targets = human::count(plan.total.into(), "target");
     lines.push(format!("{targets}, {} of them connected", plan.connected));
     for wave in &plan.waves {

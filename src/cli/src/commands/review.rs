@@ -4,8 +4,8 @@
 use serde_json::Value;
 
 use super::{commit_range::CommitRange, diff};
-use crate::{context::Context, failure::Result, human, output::info};
-use swell_api::build::release::ReviewView;
+use crate::{context::Context, failure::Result, follow::rehearsal_details, human, output::info};
+use swell_api::rollout::review::ReviewView;
 use swell_client::{Answer, api};
 
 /// The review of a rollout, for people and for `--json`.
@@ -19,6 +19,10 @@ impl Review {
         let client = context.client()?;
         let Answer { view, mut value } = client.send(api::get_rollout_review(rollout)).await?;
         let mut text = heading(&view);
+        for rehearsal in &view.rehearsals {
+            let place = format!("{} in {}", rehearsal.rollout, rehearsal.environment);
+            text += &format!("\n{place}, {}", rehearsal_details(rehearsal));
+        }
         if let Some(stable) = &view.stable {
             let commits = CommitRange::read(&client, stable, &view.release).await?;
             text += &commits.text();

@@ -14,7 +14,6 @@ use super::{choose, task::follow_output};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
-    human,
     input::{parse, parse_optional},
 };
 use swell_api::{
@@ -61,12 +60,35 @@ pub struct RunArgs {
     pub command: Vec<String>,
 }
 
+/// How a command is connected to this program.
+pub(super) struct Console {
+    /// Whether it gets this program's input, and prints to its output.
+    pub is_attached: bool,
+    pub terminal: Option<TerminalSize>,
+}
+
+impl Console {
+    pub fn new(context: &Context, is_detached: bool) -> Self {
+        let is_attached = !is_detached && !context.output.json;
+        let has_terminal = is_attached && io::stdin().is_terminal() && io::stdout().is_terminal();
+        Self { is_attached, terminal: has_terminal.then(size_of_terminal) }
+    }
+}
+
+/// How a followed run has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RunEnd {
+    Succeeded,
+    /// It succeeded, but its redirected output is incomplete. That may be a dump, which must not
+    /// pass for a whole one.
+    OutputDropped,
+    Failed,
+}
+
 /// Runs `swell run`.
 pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     let client = context.client()?;
-    let is_attached = !args.detach && !context.output.json;
-    let has_terminal = is_attached && io::stdin().is_terminal() && io::stdout().is_terminal();
-
+    let console = Console::new(context, args.detach);
     let request = CreateTask {
         pipeline: parse(&args.pipeline)?,
         environment: parse_optional(choose::named_environment(context, args.env))?,
@@ -75,8 +97,8 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
         service: parse_optional(args.service)?,
         target: parse_optional(args.target)?,
         timeout: args.timeout,
-        input: is_attached,
-        terminal: has_terminal.then(size_of_terminal),
+        input: console.is_attached,
+        terminal: console.terminal.clone(),
     };
 
     let Answer { view, value } = client.send(api::create_task(&request)).await?;
@@ -91,40 +113,64 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     context.output.progress(target.map_or(format!("{id}: {summary}"), |target| {
         format!("{id}: {release} in {environment}, on {target}")
     }));
-    let mut output = String::new();
-    let dropped = tokio::select! {
-        followed = attach(context, &client, &id, &request, &mut output) => followed?,
+    match follow_run(context, &client, &id, &console, |_| {}).await? {
+        RunEnd::Failed if request.service.is_none() && request.task.is_none() => {
+            explain_missing_program(context, &client, &id).await;
+            Ok(Exit::Failed)
+        }
+        RunEnd::Failed => Ok(Exit::Failed),
+        RunEnd::OutputDropped if !request.command.is_empty() => Err(output_dropped(&id)
+            .hint("let the command write into its data, and get that with `swell data export`")),
+        RunEnd::Succeeded | RunEnd::OutputDropped => Ok(Exit::Done),
+    }
+}
+
+pub(super) fn output_dropped(id: &str) -> Failure {
+    let detail = format!("{id} succeeded, but parts of its output are lost");
+    Failure::new(Exit::Failed, "output_dropped", detail)
+}
+
+/// Connects the run `id` to this program until it ends, and prints the result. `see` gets the
+/// output too. Ctrl-C cancels the run.
+pub(super) async fn follow_run(
+    context: &Context,
+    client: &Client,
+    id: &str,
+    console: &Console,
+    mut see: impl FnMut(&[u8]),
+) -> Result<RunEnd> {
+    let mut kept = Vec::new();
+    let take = |bytes: &[u8]| {
+        see(bytes);
+        if console.is_attached {
+            return context.output.bytes(&Value::Null, bytes);
+        }
+        kept.extend_from_slice(bytes);
+        Ok(())
+    };
+    let is_whole = tokio::select! {
+        followed = attach(context, client, id, console, take) => followed?,
         () = context.interrupt.pressed() => {
             let why = Why { why: Some("interrupted".to_owned()) };
-            client.send(api::cancel_task(&id, &why)).await?;
+            client.send(api::cancel_task(id, &why)).await?;
             return Err(Failure::new(Exit::Failed, "canceled", format!("{id} is being canceled")));
         }
     };
 
-    let Answer { view: task, mut value } = client.send(api::get_task(&id)).await?;
-    value["output"] = output.into();
+    let Answer { view: task, mut value } = client.send(api::get_task(id)).await?;
+    value["output"] = String::from_utf8_lossy(&kept).into();
     context.output.result(&value, String::new)?;
     if task.state != TaskState::Succeeded {
         context.output.error_line(format!("{id}: {}", task.summary));
+        return Ok(RunEnd::Failed);
     }
-    if task.state != TaskState::Succeeded {
-        if request.service.is_none() && request.task.is_none() {
-            explain_missing_program(context, &client, &task).await;
-        }
-        return Ok(Exit::Failed);
-    }
-    // Redirected output may be a dump, which must not pass for a whole one.
-    if dropped > 0 && !request.command.is_empty() && !io::stdout().is_terminal() {
-        let detail =
-            format!("{id} succeeded, but {} of its output are lost", human::bytes(dropped));
-        let hint = "let the command write into its data, and get that with `swell data export`";
-        return Err(Failure::new(Exit::Failed, "output_dropped", detail).hint(hint));
-    }
-    Ok(Exit::Done)
+    let is_dropped = !is_whole && !io::stdout().is_terminal();
+    Ok(if is_dropped { RunEnd::OutputDropped } else { RunEnd::Succeeded })
 }
 
 /// A program may be missing only because the command ran in another service than the user meant.
-async fn explain_missing_program(context: &Context, client: &Client, task: &TaskView) {
+async fn explain_missing_program(context: &Context, client: &Client, id: &str) {
+    let Ok(Answer { view: task, .. }) = client.send(api::get_task(id)).await else { return };
     let is_missing = task.exit_status == Some(127) || task.summary.contains("is not in PATH");
     if is_missing
         && let Ok(release) = client.send(api::get_release(&task.release)).await
@@ -152,34 +198,24 @@ fn size_of_terminal() -> TerminalSize {
     }
 }
 
-/// Passes input and output until the command has ended. Output that is not printed goes into
-/// `kept`. Returns the number of bytes that were dropped.
+/// Passes input and output until the command has ended. Returns whether `take` has got all output.
 async fn attach(
     context: &Context,
     client: &Client,
     id: &str,
-    request: &CreateTask,
-    kept: &mut String,
-) -> Result<u64> {
+    console: &Console,
+    take: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<bool> {
     // Leave the terminal unchanged while the command is queued, so that Ctrl-C still reaches this
     // program.
     while client.send(api::get_task(id)).await?.view.state == TaskState::Queued {
         tokio::time::sleep(context.pace.events_pause).await;
     }
 
-    let is_attached = request.input;
-    let _raw = request.terminal.is_some().then(RawTerminal::enter);
-    let output = follow_output(context, client, id, |bytes| match is_attached {
-        true => context.output.bytes(&Value::Null, bytes),
-        false => {
-            kept.push_str(&String::from_utf8_lossy(bytes));
-            Ok(())
-        }
-    });
-
+    let _raw = console.terminal.is_some().then(RawTerminal::enter);
     tokio::select! {
-        followed = output => followed,
-        never = send_input(context, client, id), if is_attached => match never {},
+        followed = follow_output(context, client, id, take) => followed,
+        never = send_input(context, client, id), if console.is_attached => match never {},
     }
 }
 

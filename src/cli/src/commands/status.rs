@@ -15,7 +15,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     follow::{
         FollowedResource, Once, ResourceKind, counts, exit_of, follow, other_details,
-        service_notes, verdict,
+        rehearsal_details, service_notes, verdict,
     },
     human,
     output::info,
@@ -206,7 +206,11 @@ fn attempt_text(attempt: &AttemptView, now: u64) -> String {
 
 /// Appends the details of `rollout` to the report `out`, without repeating what it already says.
 fn with_rollout_details(mut out: String, rollout: &RolloutView, now: u64) -> String {
-    let is_blocked = rollout.state == RolloutState::Blocked;
+    let wait_label = match rollout.wait_code.as_deref() {
+        Some("rehearsal") => "preparing",
+        _ if rollout.state == RolloutState::Blocked => "blocked",
+        _ => "waiting for",
+    };
     let pause = rollout
         .paused
         .as_ref()
@@ -241,9 +245,10 @@ fn with_rollout_details(mut out: String, rollout: &RolloutView, now: u64) -> Str
         ("watch", rollout.watch.as_ref().map(|watch| watch.summary.clone()).unwrap_or_default()),
         ("note", rollout.not_judged.clone().unwrap_or_default()),
         ("paused", pause),
-        (if is_blocked { "blocked" } else { "waiting for" }, waits_for),
+        (wait_label, waits_for),
         ("hint", rollout.hint.clone().unwrap_or_default()),
     ]);
+    out.extend(rollout.rehearsal.iter().filter(|it| it.plan.is_some()).map(rehearsal_details));
 
     for wave in &rollout.waves {
         let at = counts(&wave.counts, wave.targets.count);

@@ -91,19 +91,19 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Passes the output of the run `id` to `take`, until there is no more. Returns the number of bytes
-/// that were dropped before they could be read.
+/// Passes the output of the run `id` to `take`, until there is no more. Returns whether `take` has
+/// got all of it.
 pub(super) async fn follow_output(
     context: &Context,
     client: &Client,
     id: &str,
     mut take: impl FnMut(&[u8]) -> Result<()>,
-) -> Result<u64> {
+) -> Result<bool> {
     let mut offset = 0;
-    let mut dropped = 0;
+    let mut is_whole = true;
     loop {
         let part = client.send(api::get_task_output(id, &OutputQuery { offset })).await?.view;
-        dropped += part.skipped;
+        is_whole &= part.skipped == 0 && !part.cut_off;
         if part.skipped > 0 {
             context
                 .output
@@ -112,8 +112,11 @@ pub(super) async fn follow_output(
         take(&STANDARD.decode(&part.data).map_err(|_| {
             Failure::new(Exit::Failed, "not_understood", "the server's output is not base64")
         })?)?;
+        if part.cut_off {
+            context.output.warn("the end of the output could not be stored");
+        }
         if part.ended {
-            return Ok(dropped);
+            return Ok(is_whole);
         }
         if std::mem::replace(&mut offset, part.next) == part.next {
             tokio::time::sleep(context.pace.events_pause).await;

@@ -8,12 +8,14 @@ use crate::{
     failure::{Exit, Result},
     follow::{
         FollowedResource, NewErrors, Once, ResourceKind, other_details, other_failed_targets,
-        verdict,
+        rehearsal_details, verdict,
     },
     traffic,
 };
-use swell_api::{cluster::why::WhyView, event::EventView, rollout::RolloutView};
-use swell_client::{Answer, api};
+use swell_api::{
+    cluster::why::WhyView, event::EventView, fleet::DeploymentView, rollout::RolloutView,
+};
+use swell_client::{Answer, Client, api};
 use swell_records::event::{DataKey, EventKind};
 use swell_values::ids::ReleaseId;
 
@@ -73,7 +75,9 @@ async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     let mut explanations = Vec::new();
     for deployment in &deployments {
         let errors = NewErrors::behind_trouble(&client, deployment).await;
-        explanations.push(health::explanation(deployment, context.now_ms()) + &errors.text);
+        let rehearsal = last_rehearsal(&client, deployment).await.unwrap_or_default();
+        let explanation = health::explanation(deployment, context.now_ms());
+        explanations.push(explanation + &rehearsal + &errors.text);
     }
 
     context.output.result(&json!({ "deployments": values }), || match deployments.as_slice() {
@@ -83,6 +87,16 @@ async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
         _ => explanations.join("\n") + &not_deployed,
     })?;
     Ok(Exit::Done)
+}
+
+/// A line about the rehearsal of the newest rollout of `deployment`. It only adds to an answer that
+/// is useful without it, so errors are ignored.
+async fn last_rehearsal(client: &Client, deployment: &DeploymentView) -> Option<String> {
+    let last = deployment.history.first().map(|past| &past.rollout);
+    let id = deployment.next.as_ref().or(deployment.rollout.as_ref()).or(last)?;
+    let rollout = client.send_once(api::get_rollout(id)).await.ok()?.view;
+    let summary = rollout.rehearsal?.summary;
+    Some(format!("  rehearsal of {} ({id}): {summary}\n", rollout.release))
 }
 
 fn text(context: &Context, why: WhyView, details: &str) -> String {
@@ -122,6 +136,9 @@ fn text(context: &Context, why: WhyView, details: &str) -> String {
 fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
     let mut out =
         rollout.not_judged.iter().fold(String::new(), |out, sentence| out + sentence + "\n");
+    if let Some(rehearsal) = rollout.rehearsal.as_ref().filter(|it| it.plan.is_some()) {
+        out += once.say(&rehearsal_details(rehearsal)).unwrap_or_default();
+    }
     out += &other_failed_targets(
         rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()),
         once,

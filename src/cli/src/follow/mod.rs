@@ -15,6 +15,7 @@ pub use swell_api::progress::{
     failure_details::{failed_targets, other_details, other_failed_targets},
     lines::{counts, verdict},
     once::Once,
+    rehearsal::rehearsal_details,
     resource::{FollowedResource, address_lines, service_notes, short_ref},
 };
 

@@ -77,7 +77,11 @@ impl Tree {
             }
             FollowedResource::Rollout(rollout) => {
                 let way = format!("{} to {}", rollout.release, rollout.environment);
-                let head = [format!("{} {way}  {state}  {passed}", rollout.id)];
+                let mut head = vec![format!("{} {way}  {state}  {passed}", rollout.id)];
+                let rehearsed = lines::passed_rehearsal(rollout);
+                head.extend(
+                    rehearsed.map(|it| harmless(&format!("rehearsed: {it}"), false).to_string()),
+                );
                 self.head
                     .set_message([&head[..], &rollout.replaced_secrets[..]].concat().join("\n  "));
                 self.waves(output, rollout);

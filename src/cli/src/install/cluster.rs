@@ -58,6 +58,7 @@ pub async fn create_environment(client: &Client) -> Result<String> {
             min_bake: None,
             max_first_wave: None,
             pause_inconclusive: false,
+            forbid_recording: false,
         };
         client.send(api::create_environment(&body)).await?;
     }

@@ -51,6 +51,7 @@ pub fn volumes(seen: &Seen) -> Reply {
             "plan": { "snapshot": 7, "moment": NEW_YEAR },
         }),
         Some("/restores" | "/moves") => json!({ "transfer": transfer("preparing") }),
+        Some("/clones") => return Reply::Json(201, json!({ "id": "j5", "kind": "manual" })),
         Some(_) => volume(json!({})),
     };
     Reply::Json(200, value)

@@ -14,7 +14,7 @@ use swell_api::{
     rollout::RolloutView,
 };
 
-fn rollout(state: &str, more: Value) -> Value {
+pub(super) fn rollout(state: &str, more: Value) -> Value {
     let ended = matches!(state, "deployed" | "rolled-back" | "failed" | "canceled" | "preempted");
     let mut rollout = json!({
         "id": "r7", "pipeline": "shop", "environment": "production", "release": "shop@12", "stable": "shop@11", "purpose": "deploy",
@@ -49,7 +49,7 @@ fn silent() -> Reply {
 }
 
 /// Answers each poll with the next state; the last one repeats.
-fn script(states: Vec<Value>) -> impl Fn(&Seen) -> Reply + Send + Sync {
+pub(super) fn script(states: Vec<Value>) -> impl Fn(&Seen) -> Reply + Send + Sync {
     move |seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("GET", "/v1/events") => silent(),
         ("GET", _) => Reply::Json(200, states[(seen.before + 1).min(states.len() - 1)].clone()),
@@ -57,7 +57,7 @@ fn script(states: Vec<Value>) -> impl Fn(&Seen) -> Reply + Send + Sync {
     }
 }
 
-const DEPLOY: &[&str] = &["deploy", "shop", "--env", "production"];
+pub(super) const DEPLOY: &[&str] = &["deploy", "shop", "--env", "production"];
 
 #[tokio::test]
 async fn deploy_prints_progress_lines_until_deployed() {

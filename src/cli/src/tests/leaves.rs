@@ -265,6 +265,7 @@ const RUNS: &[&[&str]] = &[
     &["data", "show", "shop+db"],
     &["data", "snapshot", "shop+db"],
     &["data", "restore", "shop+db", "--before", "r7", "--yes"],
+    &["data", "open", "shop+db", "--before", "r7"],
     &["data", "move", "shop+db", "--to", "web-2"],
     &["data", "cancel", "shop+db"],
     &["data", "import", "shop+db", "@/built", "--yes"],

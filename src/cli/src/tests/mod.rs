@@ -16,6 +16,7 @@ mod looking_back;
 mod newer_server;
 mod output;
 mod overview;
+mod rehearsals;
 mod remedies;
 mod traffic;
 mod tree;

@@ -9,6 +9,7 @@ use swell_api::{
     },
     fleet::lifecycle::DryRun,
     page::Page,
+    rollout::task::{CreateClone, TaskView},
 };
 
 /// The arguments that name `volume` in a path.
@@ -88,6 +89,11 @@ pub fn create_move(
     Request::post("/v1/volumes/{pipeline}/{environment}/{id}/moves", &place(volume))
         .json(body)
         .query(query)
+}
+
+/// Runs a command on a sealed copy of the data.
+pub fn create_clone(volume: &VolumeView, body: &CreateClone) -> Request<TaskView> {
+    Request::post("/v1/volumes/{pipeline}/{environment}/{id}/clones", &place(volume)).json(body)
 }
 
 /// Ends the running restore or move, and keeps the present data.

@@ -39,8 +39,9 @@ pub use cluster::{
     remove_destination, resume_access, rotate_authority, set_destination, transfer_leadership,
 };
 pub use data::{
-    cancel_transfer, create_move, create_restore, create_snapshot, get_snapshot_content,
-    get_volume, import_snapshot, list_volumes, remove_snapshot, remove_snapshots,
+    cancel_transfer, create_clone, create_move, create_restore, create_snapshot,
+    get_snapshot_content, get_volume, import_snapshot, list_volumes, remove_snapshot,
+    remove_snapshots,
 };
 pub use domains::{
     add_domain, end_maintenance, get_addresses, get_domain, list_domains, remove_domain,

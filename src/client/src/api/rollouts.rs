@@ -2,7 +2,6 @@
 
 use crate::request::Request;
 use swell_api::{
-    build::release::ReviewView,
     fleet::{DeploymentView, distribution::SpreadView},
     page::Page,
     processes::NewErrorsView,
@@ -14,6 +13,7 @@ use swell_api::{
             CreatePlan, CreateReconfiguration, CreateRestart, CreateRollback, CreateRollout,
             CreateRotation, Promote, RolloutFilter,
         },
+        review::ReviewView,
     },
     traffic::PreviewView,
 };

@@ -22,8 +22,8 @@ use super::{
     own_answer::OwnAnswer,
     stages::{
         acme_challenge, attempts, client, compression, conditional, host, https_redirect,
-        keep_alive, logging, own_response, relay, request_body, request_id, response_buffer,
-        rewrite, routing, shared_cache, skew, tunnel, user, validation,
+        keep_alive, logging, own_response, recording, relay, request_body, request_id,
+        response_buffer, rewrite, routing, shared_cache, skew, tunnel, user, validation,
     },
     state::Proxy,
 };
@@ -103,6 +103,7 @@ async fn forward(
     skew::note_asset(exchange, routed);
 
     let mut answered = attempts::send(exchange, routed).await?;
+    recording::sample(exchange, routed, &answered);
     skew::recover(exchange, routed, &mut answered).await;
 
     match tunnel::accepted(exchange, &answered.response) {

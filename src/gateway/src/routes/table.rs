@@ -37,6 +37,7 @@ use crate::{
         pools::{Pools, Wanted},
         retry::RetryBudget,
     },
+    recording::Recorder,
     split::{
         trial::{Assignment, LiveTrial},
         visitor::Visitor,
@@ -169,6 +170,7 @@ struct Shared {
     live: ArcSwap<LiveTable>,
     place: Place,
     meters: Arc<Meters>,
+    recorder: Recorder,
     /// Locked while an update is applied, so that two never race.
     source: Mutex<Source>,
     state_version: watch::Sender<StateVersion>,
@@ -203,7 +205,9 @@ impl TableHandle {
             ..LiveTable::default()
         });
         let (state_version, _) = watch::channel(StateVersion::default());
-        Self(Arc::new(Shared { live, place, meters, source: Mutex::default(), state_version }))
+        let recorder = Recorder::default();
+        let source = Mutex::default();
+        Self(Arc::new(Shared { live, place, meters, recorder, source, state_version }))
     }
 
     /// Applies the complete `update` atomically. Every request that has no instance yet uses the
@@ -314,6 +318,11 @@ impl TableHandle {
     /// The counts of this gateway's requests.
     pub fn meters(&self) -> &Meters {
         &self.0.meters
+    }
+
+    /// The requests that this gateway keeps for rehearsals.
+    pub(crate) fn recorder(&self) -> &Recorder {
+        &self.0.recorder
     }
 
     /// Assigns a request using the current table, chooses an instance, and counts the request as in

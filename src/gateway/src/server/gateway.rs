@@ -191,6 +191,11 @@ impl Gateway {
             background.spawn(async { ending.await.unwrap_or_default() });
 
             let table = self.table.clone();
+            let expiring = async move { table.recorder().keep_expiring().await };
+            let expiring = shutdown.clone().run_until_cancelled_owned(expiring);
+            background.spawn(async { expiring.await.unwrap_or_default() });
+
+            let table = self.table.clone();
             let saved = self.saved.subscribe();
             let stop = shutdown.clone();
             let session = session::keep(servers, identity, table, self.certificates, saved, stop);

@@ -112,6 +112,8 @@ pub async fn keep(
             () = stop.cancelled() => return,
             ended = session => ended,
         };
+        // Without a session, the gateway would not learn that recording has been forbidden.
+        table.recorder().pause();
         failures = if is_useful { 0 } else { failures.saturating_add(1) };
 
         let error = match ended {
@@ -213,7 +215,7 @@ async fn one_session(
                         session.send(&message).await?;
                     }
                 }
-                if let Some(answer) = take(message, &mut updates, server).await? {
+                if let Some(answer) = take(message, table, &mut updates, server).await? {
                     session.send(&answer).await?;
                 }
             }
@@ -232,6 +234,7 @@ fn every(period: Millis) -> Interval {
 /// Handles a message from the server, and returns the reply, if any.
 async fn take(
     message: ServerToGateway,
+    table: &TableHandle,
     updates: &mut Updates,
     server: &str,
 ) -> Result<Option<GatewayToServer>, SessionEnd> {
@@ -239,6 +242,14 @@ async fn take(
         ServerToGateway::Heartbeat
         | ServerToGateway::RoutesWanted
         | ServerToGateway::ReadTraffic => Ok(None),
+        ServerToGateway::Record(deployments) => {
+            table.recorder().record_only(&deployments);
+            Ok(None)
+        }
+        ServerToGateway::ReadRecorded(deployment) => {
+            let requests = table.recorder().read(&deployment);
+            Ok(Some(GatewayToServer::Recorded { deployment, requests }))
+        }
         ServerToGateway::Busy { retry_after } => {
             Err(SessionError::Busy { server: server.to_owned(), retry_after }.into())
         }

@@ -139,6 +139,10 @@ impl Tally {
         )
     }
 
+    pub fn request(&self) -> &RequestFacts {
+        &self.request
+    }
+
     /// Whether the request carried the testers' token.
     pub fn is_tester(&self) -> bool {
         self.is_tester

@@ -8,6 +8,7 @@ mod correctness;
 mod framing;
 mod https;
 mod limits;
+mod recording;
 mod resilience;
 mod responses;
 mod restarts;

@@ -139,7 +139,7 @@ impl FakeServer {
 }
 
 impl Session {
-    async fn send(&mut self, message: ServerToGateway) {
+    pub async fn send(&mut self, message: ServerToGateway) {
         self.0.send(Message::binary(rmp_serde::to_vec_named(&message).unwrap())).await.unwrap();
     }
 
@@ -152,7 +152,7 @@ impl Session {
     }
 
     /// The next message, skipping the periodic ones.
-    async fn receive(&mut self) -> GatewayToServer {
+    pub async fn receive(&mut self) -> GatewayToServer {
         loop {
             match self.next().await {
                 GatewayToServer::Heartbeat
@@ -175,6 +175,11 @@ impl Session {
         );
     }
 
+    /// Ends the session from the server's side.
+    pub async fn close(&mut self) {
+        tokio::io::AsyncWriteExt::shutdown(self.0.get_mut()).await.unwrap();
+    }
+
     async fn closed(mut self) {
         let ended = within("the end of the session", async {
             while let Some(Ok(_)) = self.0.next().await {}
@@ -183,7 +188,7 @@ impl Session {
     }
 }
 
-async fn gateway_of(addresses: &[SocketAddr]) -> Running {
+pub(super) async fn gateway_of(addresses: &[SocketAddr]) -> Running {
     let mut config = config();
     config.name = "edge-1".into();
     let servers = addresses.iter().map(SocketAddr::to_string).collect();

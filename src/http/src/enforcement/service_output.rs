@@ -18,6 +18,8 @@ use swell_rules::authorization::access::{Permission, Resource, Rights};
 const OF_FAILURE: &str = "output_blob";
 /// The field of a `TaskView` that has its output.
 const OF_TASK: &str = "last_output";
+/// The field of a `RehearsalFindingView` or a `BackupTestView` that has the output of a clone.
+const OF_CLONE: &str = "clone_output";
 
 /// Returns `response` without the output that `rights` do not cover.
 pub async fn withhold(
@@ -32,7 +34,7 @@ pub async fn withhold(
     let (mut head, body) = response.into_parts();
     let bytes = body.collect().await.map_err(Problem::internal)?.to_bytes();
     let text = String::from_utf8_lossy(&bytes);
-    if !text.contains(OF_FAILURE) && !text.contains(OF_TASK) {
+    if ![OF_FAILURE, OF_TASK, OF_CLONE].iter().any(|field| text.contains(field)) {
         return Ok(Response::from_parts(head, Body::from(bytes)));
     }
 
@@ -70,6 +72,10 @@ fn remove(value: &mut Value, outer: Option<&Resource>, may_read: &dyn Fn(&Resour
             if fields.contains_key(OF_TASK) && fields.contains_key("command") && is_withheld() {
                 fields.insert(OF_TASK.to_owned(), "".into());
             }
+            let is_result = fields.contains_key("summary") || fields.contains_key("outcome");
+            if fields.contains_key(OF_CLONE) && is_result && is_withheld() {
+                fields.insert(OF_CLONE.to_owned(), "".into());
+            }
             fields.values_mut().for_each(|field| remove(field, deployment, may_read));
         }
         _ => {}
@@ -80,4 +86,25 @@ fn deployment_of(fields: &Map<String, Value>) -> Option<Resource> {
     let pipeline = fields.get("pipeline")?.as_str()?.parse().ok()?;
     let environment = fields.get("environment")?.as_str()?.parse().ok()?;
     Some(Resource::deployment(&environment, &pipeline))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use swell_values::testing::name;
+
+    use super::*;
+
+    #[test]
+    fn output_of_a_rehearsal_belongs_to_the_environment_of_its_data() {
+        let rehearsal = |environment| {
+            let findings = json!([{ "summary": "it failed", "clone_output": "a row" }]);
+            json!({ "pipeline": "shop", "environment": environment, "findings": findings })
+        };
+        let mut review = json!([rehearsal("staging"), rehearsal("production")]);
+        let staging = Resource::deployment(&name("staging"), &name("shop"));
+        remove(&mut review, None, &|deployment| *deployment == staging);
+        assert_eq!(review[0]["findings"][0]["clone_output"], "a row");
+        assert_eq!(review[1]["findings"][0], json!({ "summary": "it failed", "clone_output": "" }));
+    }
 }

@@ -202,6 +202,7 @@ mod tests {
                 instance(&old, InstanceState::Warm, &[("http", 20_000)]),
             ],
             failure: None,
+            switch: None,
         };
 
         world.ok(world.reports(vec![(world.members().min().unwrap(), report)]));

@@ -239,7 +239,14 @@ pub async fn create(
     guards: Guards,
     Body(wanted): Body<CreateEnvironment>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let CreateEnvironment { name, selector, min_bake, max_first_wave, pause_inconclusive } = wanted;
+    let CreateEnvironment {
+        name,
+        selector,
+        min_bake,
+        max_first_wave,
+        pause_inconclusive,
+        forbid_recording,
+    } = wanted;
     let action = EnvironmentAction::Create {
         name: name.clone(),
         selector,
@@ -247,6 +254,7 @@ pub async fn create(
             min_bake,
             max_first_wave,
             pause_inconclusive,
+            forbid_recording,
             ..PolicyLimits::default()
         },
     };

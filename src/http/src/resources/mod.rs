@@ -14,6 +14,7 @@ pub mod blobs;
 pub mod builds;
 pub mod caches;
 pub mod certificates;
+pub mod clone_work;
 pub mod cluster;
 pub mod commits;
 pub mod conditions;

@@ -16,10 +16,9 @@ use crate::{
 };
 use swell_api::{
     access::protection::{AddWindow, ProtectionView, WeakeningQuery},
-    build::release::ReviewView,
     fleet::EnvironmentView,
     request::Why,
-    rollout::RolloutView,
+    rollout::{RolloutView, review::ReviewView},
 };
 use swell_records::{
     protection::{FreezeWindow, Period, Promotion, Protection, ProtectionAction},

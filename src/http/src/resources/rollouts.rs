@@ -340,6 +340,8 @@ pub async fn create(
         from,
         force,
         now,
+        skip_rehearsal,
+        rehearse_only,
         migration,
         allow_empty_data,
         allow_older,
@@ -347,6 +349,13 @@ pub async fn create(
         why,
         allow_data_loss,
     } = wanted;
+
+    if rehearse_only && (skip_rehearsal || now) {
+        return Err(Problem::unprocessable(
+            "the request asks for a rehearsal, and skips it",
+            "give `rehearse_only` without `skip_rehearsal` and `now`",
+        ));
+    }
 
     let consent =
         Some(Consent { migration, allows_empty_data: allow_empty_data, allows_older: allow_older });
@@ -390,6 +399,8 @@ pub async fn create(
             lifts_hold: lift_hold,
             consent,
             keeps_secrets: false,
+            skips_rehearsal: skip_rehearsal,
+            only_rehearses: rehearse_only,
         },
     };
     start(&app, caller, guards, Action::with_data_loss(action, allow_data_loss)).await
@@ -483,7 +494,8 @@ pub async fn abort(
 }
 
 /// Skips the waiting time of the current gate. Fails while targets are unhealthy, unless `force` is
-/// set. In a protected environment, only operators may promote.
+/// set. In a protected environment, only operators may promote. During a rehearsal, this skips the
+/// rehearsal, and needs `why`. After a rehearsal, it accepts the plan.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/promote", operation_id = "promoteRollout", tag = "rollouts",
     params(("id" = String, Path)),

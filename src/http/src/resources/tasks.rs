@@ -21,6 +21,7 @@ use swell_api::{
 };
 use swell_artifacts::store::read_small;
 use swell_records::{
+    command::Action,
     pipeline::Pipeline,
     tables::{ReadTables as _, SCAN_RECORDS_MAX, Scan, key},
     task::{Input, TaskAction, TaskExit, TaskHistory, TaskRun, TaskState, Trigger},
@@ -125,9 +126,6 @@ pub async fn create(
             Ok((chosen_deployment(view, &pipeline, environment)?.environment, pipeline))
         })
         .await?;
-    let input = terminal
-        .map(|TerminalSize { rows, columns }| Input::Terminal { rows, columns })
-        .or(input.then_some(Input::Pipe));
 
     let action = TaskAction::Request {
         environment,
@@ -137,14 +135,29 @@ pub async fn create(
         service,
         timeout,
         target,
-        input,
+        input: input_of(input, terminal),
     };
+    start(&app, caller, guards, action.into()).await
+}
 
+/// The input that a request asks for.
+pub(super) fn input_of(has_input: bool, terminal: Option<TerminalSize>) -> Option<Input> {
+    let terminal = terminal.map(|TerminalSize { rows, columns }| Input::Terminal { rows, columns });
+    terminal.or(has_input.then_some(Input::Pipe))
+}
+
+/// Proposes an action that queues a run, and returns that run.
+pub(super) async fn start(
+    app: &App,
+    caller: Caller,
+    guards: Guards,
+    action: Action,
+) -> Result<Answer<TaskView>, Problem> {
     let outcome = app.propose(caller, guards, action).await?;
     let Subject::Task(id) = outcome.subject else {
         return Err(Problem::internal("the command did not return a task"));
     };
-    Ok(shown(&app, id)?.after(&outcome).created(format!("/v1/tasks/{id}")))
+    Ok(shown(app, id)?.after(&outcome).created(format!("/v1/tasks/{id}")))
 }
 
 /// Cancels a queued run, or stops a running one.
@@ -222,6 +235,7 @@ pub async fn output(
         skipped: part.offset.saturating_sub(offset),
         next: part.end(),
         ended,
+        cut_off: ended && run.output.is_none() && !run.last_output.is_empty(),
     }))
 }
 

@@ -35,13 +35,13 @@ use swell_wire::{
 };
 
 /// Maximum size of a request that is not an object.
-const MESSAGE_BYTES_MAX: usize = 256 << 10;
+pub(super) const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 /// The longest time for one step. The report of a snapshot has to find each of its objects.
 const STEP_WITHIN: Duration = Duration::from_secs(3600);
 
 /// The longest time for receiving a request.
-const BODY_WITHIN: Duration = Duration::from_secs(300);
+pub(super) const BODY_WITHIN: Duration = Duration::from_secs(300);
 
 /// The last segment of the path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -77,7 +77,7 @@ pub async fn step(
     within(STEP_WITHIN, worker.handle(step, body)).await
 }
 
-async fn within<T>(
+pub(super) async fn within<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, Problem>>,
 ) -> Result<T, Problem> {
@@ -88,7 +88,7 @@ async fn within<T>(
     })
 }
 
-async fn receive(app: &App, body: Body, bytes_max: usize) -> Result<Vec<u8>, Problem> {
+pub(super) async fn receive(app: &App, body: Body, bytes_max: usize) -> Result<Vec<u8>, Problem> {
     let mut chunks = incoming(app, body);
     let mut whole = Vec::new();
     while let Some(chunk) = chunks.try_next().await.map_err(StoreError::Incoming)? {
@@ -100,7 +100,7 @@ async fn receive(app: &App, body: Body, bytes_max: usize) -> Result<Vec<u8>, Pro
     Ok(whole)
 }
 
-fn answer(value: &impl Serialize) -> Result<Vec<u8>, Problem> {
+pub(super) fn answer(value: &impl Serialize) -> Result<Vec<u8>, Problem> {
     rmp_serde::to_vec_named(value).map_err(Problem::internal)
 }
 

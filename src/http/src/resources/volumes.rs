@@ -8,7 +8,10 @@ use axum::{
 };
 use hyper::http::request::Parts;
 
-use super::volume_content::{NumberPath, VolumePath, no_volume};
+use super::{
+    tasks,
+    volume_content::{NumberPath, VolumePath, no_volume},
+};
 use crate::{
     app::{Answer, App},
     auth::{caller::Caller, rights::CallerRights},
@@ -23,9 +26,11 @@ use swell_api::{
         SnapshotRemovalView, VolumeFilter, VolumeView,
     },
     fleet::lifecycle::DryRun,
+    rollout::task::{CreateClone, TaskView},
 };
 use swell_raft::View;
 use swell_records::{
+    clone::{CloneAction, OpenRequest},
     cluster::Cluster,
     command::Action,
     data::{DataAction, Moment, RestoreRequest, Volume, VolumeKey},
@@ -33,7 +38,10 @@ use swell_records::{
     tables::{Key, ReadTables as _, Record as _, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 use swell_rules::{apply, authorization::access::Rights, workload::data::plan_restore};
-use swell_values::{ids::PipelineName, units::Timestamp};
+use swell_values::{
+    ids::{PipelineName, RolloutId},
+    units::Timestamp,
+};
 use swell_views::data::{brief_volume, move_preview, restore_preview, transfer_view, volume_view};
 
 /// The volume that a path names.
@@ -254,7 +262,7 @@ pub async fn restore(
 ) -> Result<Answer<TransferStartView>, Problem> {
     let request = RestoreRequest {
         volume: volume.clone(),
-        moment: moment_of(&wanted)?,
+        moment: moment_of(wanted.at, wanted.before, wanted.snapshot, wanted.undo)?,
         to: wanted.to,
         allows_revoked_secrets: wanted.allow_revoked_secrets,
         why: wanted.why,
@@ -280,12 +288,42 @@ pub async fn restore(
     .await
 }
 
-fn moment_of(wanted: &CreateRestore) -> Result<Moment, Problem> {
+/// Runs a command on a sealed copy of a volume's data as of an earlier moment. The real data is not
+/// touched, and the copy is removed when the command ends. Follow the run like any other task.
+#[utoipa::path(
+    post, path = "/v1/volumes/{pipeline}/{environment}/{id}/clones",
+    operation_id = "createClone", tag = "data",
+    params(("pipeline" = String, Path), ("environment" = String, Path), ("id" = String, Path)),
+    request_body = CreateClone, responses((status = CREATED, body = TaskView)),
+)]
+pub async fn open(
+    State(app): State<App>,
+    caller: Caller,
+    guards: Guards,
+    Named(volume): Named,
+    Body(wanted): Body<CreateClone>,
+) -> Result<Answer<TaskView>, Problem> {
+    let request = OpenRequest {
+        volume,
+        moment: moment_of(wanted.at, wanted.before, wanted.snapshot, wanted.undo)?,
+        command: wanted.command,
+        timeout: wanted.timeout,
+        input: tasks::input_of(wanted.input, wanted.terminal),
+    };
+    tasks::start(&app, caller, guards, CloneAction::Open(request).into()).await
+}
+
+fn moment_of(
+    at: Option<u64>,
+    before: Option<RolloutId>,
+    snapshot: Option<u64>,
+    undo: bool,
+) -> Result<Moment, Problem> {
     let given = [
-        wanted.at.map(|at| Moment::At(Timestamp(at))),
-        wanted.before.map(Moment::Before),
-        wanted.snapshot.map(Moment::Snapshot),
-        wanted.undo.then_some(Moment::Undo),
+        at.map(|at| Moment::At(Timestamp(at))),
+        before.map(Moment::Before),
+        snapshot.map(Moment::Snapshot),
+        undo.then_some(Moment::Undo),
     ];
     match Vec::from_iter(given.into_iter().flatten())[..] {
         [] => Ok(Moment::Newest),

@@ -119,6 +119,10 @@ fn of_rollout(
     let watch =
         shown.watch.as_ref().filter(|watch| watch.is_notable() && !rollout.has_failed_a_gate());
     let (steps, remedies) = match health_since(view, rollout)? {
+        // Only a deploy that its rehearsal has stopped has remedies after its end.
+        _ if shown.ended && !shown.remedies.is_empty() => {
+            (shown.hint.clone(), shown.remedies.clone())
+        }
         Some(health) => (health.hint, health.remedies),
         None if shown.ended => (shown.health.as_ref().and_then(|it| it.hint.clone()), Vec::new()),
         None => (shown.hint.clone(), shown.remedies.clone()),

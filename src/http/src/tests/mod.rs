@@ -267,6 +267,13 @@ impl SessionSink for Sessions {
         Box::pin(async { self.recent.lock().unwrap().clone() })
     }
 
+    fn recorded_requests(
+        &self,
+        _: swell_values::ids::DeploymentId,
+    ) -> BoxFuture<'_, Vec<swell_wire::clone::RecordedRequest>> {
+        Box::pin(async { Vec::new() })
+    }
+
     fn history(
         &self,
         _: Vec<swell_values::ids::DeploymentId>,

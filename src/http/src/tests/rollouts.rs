@@ -148,6 +148,7 @@ pub fn healthy(rollout: RolloutId, release: &ReleaseId) -> Report {
         serving: true,
         instances: Vec::new(),
         failure: None,
+        switch: None,
     }
 }
 

@@ -255,6 +255,20 @@ async fn environment_can_demand_a_pause_for_too_few_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn environment_forbids_recording_until_an_edit_allows_it() {
+    let server = Server::start().await;
+    let wanted = json!({ "name": "production", "forbid_recording": true });
+    assert_eq!(server.done("/v1/environments", wanted).await["forbid_recording"], true);
+    for (edit, is_forbidden) in
+        [(json!({ "min_bake": "1m" }), true), (json!({ "forbid_recording": false }), false)]
+    {
+        server.done("/v1/environments/production/edit", edit).await;
+        let (_, shown) = server.get("/v1/environments/production").await;
+        assert_eq!(shown["forbid_recording"], is_forbidden);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn split_of_an_aborted_canary_is_not_shown_after_a_rollback_to_an_older_release() {
     let server = second_release().await;
     carry_out(&server, "r2").await;

@@ -7,6 +7,7 @@ use swell_values::ids::PipelineName;
 
 use crate::{
     build::{Build, Runner},
+    clone::DataClone,
     cluster::Cluster,
     data::Volume,
     domain::{CallableService, Domain, GatewayFrontend, Maintenance},
@@ -62,6 +63,7 @@ pub enum Change {
     GatewayFrontend(Arc<GatewayFrontend>),
     Restore(Arc<Restore>),
     Volume(Arc<Volume>),
+    Clone(Arc<DataClone>),
     /// The record under this key was removed.
     Removed(Table, Key),
 }
@@ -117,6 +119,7 @@ published! {
     GatewayFrontend => Change::GatewayFrontend,
     Restore => Change::Restore,
     Volume => Change::Volume,
+    DataClone => Change::Clone,
     Trigger => |trigger: Arc<Trigger>| Change::Trigger(trigger.pipeline.clone()),
     PendingStatus => |status: Arc<PendingStatus>| Change::Trigger(status.pipeline.clone()),
 }

@@ -13,6 +13,7 @@ use crate::{
     backup::BackupSchedule,
     build::{BuildAction, cache::CacheAction},
     certificate::CertificateAction,
+    clone::CloneAction,
     cluster::clock::MonotonicTime,
     condition::Condition,
     data::{DataAction, DestinationAction},
@@ -116,6 +117,7 @@ pub enum Action {
     Domain(DomainAction),
     Data(DataAction),
     Destination(DestinationAction),
+    Clone(CloneAction),
     /// Another action, from a person who accepts that it discards the database files that instances
     /// have written outside their data.
     AllowDataLoss(Box<Action>),
@@ -235,6 +237,7 @@ into_action!(
     PlacementAction => Placement,
     DomainAction => Domain,
     DataAction => Data,
+    CloneAction => Clone,
     DestinationAction => Destination,
     FlagAction => Flag
 );

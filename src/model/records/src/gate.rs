@@ -3,13 +3,19 @@
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-/// A condition that a release must meet. Each of the first five variants is the main gate of a
+/// A condition that a release must meet. The variants up to `Bake` are the main gate of a
 /// [`Step`]. The others are checks that run within a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[derive(IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Gate {
+    /// In a switch: all targets have fetched the release.
+    Fetch,
+    /// In a switch: the old release's workers and scheduled jobs have stopped.
+    StopWorkers,
+    /// In a switch: the old release has stopped, and gateways hold its requests.
+    Hold,
     /// The `before` task succeeds. No target has changed yet.
     Before,
     /// The `after` task succeeds.
@@ -35,6 +41,11 @@ impl Gate {
     /// The stable name.
     pub fn name(self) -> &'static str {
         self.into()
+    }
+
+    /// Whether the step comes before any target gets the release.
+    pub const fn is_preparation(self) -> bool {
+        matches!(self, Gate::Fetch | Gate::StopWorkers | Gate::Hold | Gate::Before)
     }
 
     /// Whether the run of a task decides this gate.

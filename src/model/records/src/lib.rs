@@ -16,6 +16,7 @@ pub mod backup;
 pub mod build;
 pub mod certificate;
 pub mod change;
+pub mod clone;
 pub mod cluster;
 pub mod command;
 pub mod condition;

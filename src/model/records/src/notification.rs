@@ -21,6 +21,9 @@ use crate::{
 /// retention, so that the events that wait behind the notification are not lost.
 const RETRIED_FOR: Millis = Millis(12 * 3_600_000);
 
+/// The `purpose` in the events about the rehearsal of a rollout that deploys nothing.
+pub const REHEARSE_ONLY: &str = "rehearse-only";
+
 /// A kind of event to which a receiver can subscribe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -28,7 +31,8 @@ const RETRIED_FOR: Millis = Millis(12 * 3_600_000);
 pub enum Topic {
     /// A build failed, timed out, or lost all of its attempts.
     FailedBuild,
-    /// A rollback was requested, began, or failed. A failed rollback needs a person.
+    /// A rollback was requested, began, or failed, or a rehearsal stopped a deploy. A failed
+    /// rollback needs a person.
     Rollback,
     /// An instance exited and was restarted.
     Restart,
@@ -73,6 +77,10 @@ impl Topic {
                 &[Self::FailedBuild]
             }
             EventKind::RolloutRollbackStarted | EventKind::RolloutFailed => &[Self::Rollback],
+            // The person who asked only for a rehearsal sees its result.
+            EventKind::RolloutRehearsed if says(DataKey::Purpose, REHEARSE_ONLY) => &[],
+            EventKind::RolloutRehearsed if says(DataKey::Verdict, "stop") => &[Self::Rollback],
+            EventKind::RolloutPlanDoubted => &[Self::Approval],
             EventKind::RolloutCreated if says(DataKey::Purpose, Purpose::Rollback.name()) => {
                 &[Self::Rollback]
             }

@@ -85,6 +85,8 @@ pub struct World {
     pub reads: usize,
     /// Whether the snapshots that a deploy waits for are taken at once.
     pub takes_snapshots: bool,
+    /// Whether a deploy waits for its rehearsal. If not, that finds nothing, and needs no clone.
+    pub rehearses: bool,
 }
 
 impl World {
@@ -98,6 +100,7 @@ impl World {
             applied: Vec::new(),
             reads: 0,
             takes_snapshots: true,
+            rehearses: false,
         };
         world.ok(ClusterAction::BeginEpoch { epoch: swell_values::ids::Epoch(1), server: 1 });
         world
@@ -316,6 +319,7 @@ impl World {
             serving,
             instances,
             failure: None,
+            switch: None,
         };
         let action = self.reports(vec![(target, report)]);
         self.ok(action);

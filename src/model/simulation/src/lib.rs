@@ -33,6 +33,8 @@
 //! | 22 remedies lead on | `history/operator` | `RestoredDataFound` | |
 //! | 23 the newest snapshot stays | `invariants/data` | `NewestSnapshotKept` | |
 //! | 24 one whole copy is in charge | `history/data`, `invariants/data` | `TransferAwaitsStop` | |
+//! | 25 rehearsals decide, clones end | `invariants/clones`, `history/clones` | `RehearsalStops`, `RehearsalAfterApproval`, `ClonesExpire` | |
+//! | 26 nothing meets a switch's migration | `invariants/clones`, `history/clones` | | |
 //! | one order, one budget | `invariants/order` | | |
 //! | drains without an outage | `history/exercises` | `Handover` | |
 //! | accessories come first, and stay | `invariants/services` | `AccessoriesFirst` | |

@@ -144,6 +144,9 @@ impl Plant {
         Plant::Removed(Check::RestoredDataFound),
         Plant::Removed(Check::NewestSnapshotKept),
         Plant::Removed(Check::TransferAwaitsStop),
+        Plant::Removed(Check::RehearsalStops),
+        Plant::Removed(Check::RehearsalAfterApproval),
+        Plant::Removed(Check::ClonesExpire),
     ];
 
     /// The features without which the bug cannot show.
@@ -158,6 +161,12 @@ impl Plant {
             Plant::Removed(Check::ReleaseSize | Check::SeparateFrames) => &[Feature::LargeReleases],
             Plant::Removed(Check::NewestSnapshotKept | Check::TransferAwaitsStop) => {
                 &[Feature::Data]
+            }
+            Plant::Removed(Check::RehearsalStops | Check::ClonesExpire) => {
+                &[Feature::Accessory, Feature::Migrations]
+            }
+            Plant::Removed(Check::RehearsalAfterApproval) => {
+                &[Feature::Accessory, Feature::Migrations, Feature::Protection]
             }
             Plant::Removed(Check::WayBack) => &[Feature::Secrets],
             Plant::Removed(Check::RestoredDataFound) => &[Feature::Accessory, Feature::Restore],
@@ -218,6 +227,9 @@ impl Plant {
             Plant::Removed(Check::WayBack) => "21:",
             Plant::Removed(Check::NewestSnapshotKept) => "23:",
             Plant::Removed(Check::TransferAwaitsStop) => "24:",
+            Plant::Removed(
+                Check::RehearsalStops | Check::RehearsalAfterApproval | Check::ClonesExpire,
+            ) => "25:",
             Plant::Removed(Check::RestoredDataFound) => "22: a remedy starts",
             Plant::Removed(Check::Handover) => "drain:",
             Plant::Removed(Check::AccessoriesFirst) => "accessories:",

@@ -206,6 +206,8 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
         | RolloutAction::Reconfigure { .. }
         | RolloutAction::ApplyAccessory(_) => return None,
         RolloutAction::StartAccessories { rollout }
+        | RolloutAction::Rehearse { rollout }
+        | RolloutAction::EndHold { rollout }
         | RolloutAction::TakeSnapshots { rollout }
         | RolloutAction::Start { rollout, .. }
         | RolloutAction::Reject { rollout, .. }

@@ -14,6 +14,12 @@ pub enum Check {
     NewestSnapshotKept,
     /// A restore or move saves and replaces data only after its service has stopped.
     TransferAwaitsStop,
+    /// A deploy whose rehearsal has failed never starts.
+    RehearsalStops,
+    /// A clone runs a release only once that release may run in the environment.
+    RehearsalAfterApproval,
+    /// A clone ends when its time is over.
+    ClonesExpire,
     /// A command from another epoch is rejected.
     Epoch,
     /// Assigning a release to targets respects `max_unavailable` and `spread`.

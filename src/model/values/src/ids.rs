@@ -228,6 +228,8 @@ numbers! {
     RolloutId, "r", "a rollout's id, such as `r7`";
     /// Id of a task's run. Written `j5`.
     TaskId, "j", "the id of a task's run, such as `j5`";
+    /// Id of a clone. Written `c912`.
+    CloneId, "c", "a clone's id, such as `c912`";
 }
 
 /// Id of a token: the first 48 bits of its secret's hash, which need not be kept secret. Written

@@ -28,6 +28,7 @@ use swell_values::{
 
 use crate::{
     build::messages::{LogChunk, RunnerToServer, ServerToRunner},
+    clone::RecordedRequest,
     distribution::{FetchTotals, Spread},
     history::History,
     protocol::{AgentToServer, ServerToAgent},
@@ -175,6 +176,11 @@ pub trait SessionSink: Send + Sync {
     /// The last minute's requests for `pipeline`, or for all pipelines, at the gateways of all
     /// responding servers. The call has its own timeout.
     fn recent_traffic(&self, pipeline: Option<PipelineName>) -> BoxFuture<'_, RecentTotals>;
+
+    /// A fair choice of the requests to `deployment` that the gateways of all responding servers
+    /// have recorded. They are secrets, which the caller must not keep. The call has its own
+    /// timeout.
+    fn recorded_requests(&self, deployment: DeploymentId) -> BoxFuture<'_, Vec<RecordedRequest>>;
 
     /// The history of `deployments` over the last `span`, but at least one interval, from this
     /// server's copy. Deployments that do not exist are left out.

@@ -16,6 +16,7 @@
 
 pub mod build;
 pub mod cause;
+pub mod clone;
 pub mod content;
 pub mod data;
 pub mod desired;

@@ -23,6 +23,7 @@ use swell_values::{
 };
 
 use crate::{
+    clone::AssignedClone,
     data::AssignedVolume,
     desired::{DesiredChange, DesiredRelease, DesiredTarget, StateVersion},
     distribution::{DistributionPlan, FetchReport},
@@ -179,6 +180,8 @@ pub enum ServerToAgent {
     /// The volumes of which the target is a worker. Sent at the start of each session and when they
     /// change, but never to an agent that awaits its upgrade.
     Volumes(Vec<AssignedVolume>),
+    /// The clones that the target runs. Sent like [`ServerToAgent::Volumes`].
+    Clones(Vec<AssignedClone>),
     /// The flags of one deployment of the target, as of `state_version`. Sent at the start of each
     /// session and whenever they change.
     Flags { state_version: StateVersion, values: Arc<FlagValues> },

@@ -115,6 +115,7 @@ fn rollout_step_changes_the_assignments_of_its_targets_alone() {
         serving: true,
         instances: Vec::new(),
         failure: None,
+        switch: None,
     };
 
     let action = world.reports(vec![(target, report)]);

@@ -19,6 +19,7 @@ use swell_records::{
         PipelineLoad, QueuedBuild, QueuedByRef, Runner, RunnerLoad, cache,
     },
     certificate::{self, CertificateAction, CertificateSettings, HostCertificate},
+    clone::{CloneKey, ClonePurpose, ClonedData, ClonedVolume, DataClone},
     cluster::{Cluster, actor_failure::ActorFailure},
     command::{ClusterAction, Command},
     condition::{Condition, ConditionKind, RecordedCondition},
@@ -186,6 +187,7 @@ macro_rules! of_table {
             Table::Ownerships => $function::<team::Ownership>($argument),
             Table::Grants => $function::<team::Grant>($argument),
             Table::GrantsByScope => $function::<team::GrantByScope>($argument),
+            Table::Clones => $function::<DataClone>($argument),
             Table::Volumes => $function::<Volume>($argument),
             Table::Destination => $function::<Destination>($argument),
             Table::ServiceAccounts => $function::<team::ServiceAccount>($argument),
@@ -471,7 +473,21 @@ fn print_golden() {
     });
 
     let home = Home { index: 1, name: name("web-1") };
-    world.put(&Volume::new(name("shop+db/production"), name("db"), home, world.now));
+    let volume = Volume::new(name("shop+db/production"), name("db"), home.clone(), world.now);
+    world.put(&volume);
+    let data = ClonedData::Awaited(2);
+    world.put(&DataClone {
+        key: CloneKey { deployment: name("shop/production"), id: swell_values::ids::CloneId(7) },
+        purpose: ClonePurpose::BackupTest,
+        target: home,
+        releases: vec![name("shop+db@1")],
+        volumes: vec![ClonedVolume { volume: volume.volume_key(), holds_schema: true, data }],
+        build: None,
+        last_migration: None,
+        created_at: world.now,
+        expires_at: world.now,
+        revision: 7,
+    });
     world.put(&Destination { location: "/backups".into(), ..Destination::default() });
 
     world.put(&team::Team::new(name("pay")));

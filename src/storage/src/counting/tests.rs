@@ -226,6 +226,7 @@ fn report(world: &World, rollout: RolloutId, target: u32, progress: Progress) ->
         serving: true,
         instances: Vec::new(),
         failure,
+        switch: None,
     }
 }
 

@@ -87,6 +87,12 @@ fn of_data(volume: &VolumeName, target: &TargetName, problem: &DataProblem) -> (
         DataProblem::Damaged { snapshot, why } => {
             (format!("Snapshot {snapshot} of {volume} is damaged"), why.clone())
         }
+        DataProblem::TestFailed { snapshot } => (
+            format!("The backup of {volume} does not start"),
+            format!(
+                "snapshot {snapshot} failed its test in a clone, and `swell data show` says why"
+            ),
+        ),
         DataProblem::Failed(failure) => {
             (format!("The snapshot of {volume} failed"), failure.why.clone())
         }

@@ -89,7 +89,8 @@ pub fn full_rollout<T: ReadTables>(
     rollout: &Rollout,
     wait: Option<RolloutWait>,
 ) -> Result<RolloutView, TablesError> {
-    let remedies = remedies_of_wait(tables, rollout, wait.as_ref())?;
+    let mut remedies = remedies_of_wait(tables, rollout, wait.as_ref())?;
+    remedies.extend(crate::rehearsal::remedies_after_stop(tables, rollout)?);
     let mut view = RolloutView::brief(rollout, wait);
     view.hint = diagnosis::hint(None, &remedies);
     view.remedies = remedy::views(&remedies);

@@ -161,11 +161,12 @@ fn stage_of(volume: &Value) -> Option<String> {
     volume["taking"].is_u64().then(|| "snapshot".to_owned())
 }
 
-/// The crash points in the agent's work on data.
+/// The crash points in the agent's work on data. `rehearsals::full::kills` has those of clones.
 fn crash_points() -> BTreeSet<String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/agent/src/data");
     let mut points = BTreeSet::new();
-    for file in WalkDir::new(&folder).into_iter().flatten() {
+    let files = WalkDir::new(&folder).into_iter().filter_entry(|it| it.file_name() != "clones");
+    for file in files.flatten() {
         let source = fs::read_to_string(file.path()).unwrap_or_default();
         let calls = source.split("crash::point(\"").skip(1);
         points.extend(calls.map(|rest| rest.split('"').next().unwrap().to_owned()));

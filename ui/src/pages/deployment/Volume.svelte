@@ -13,6 +13,7 @@
   import Status from "../../components/Status.svelte";
   import Table from "../../components/Table.svelte";
   import Time from "../../components/Time.svelte";
+  import Output from "../../logs/Output.svelte";
   import { to } from "../../shell/router.svelte";
   import { asSentence, bytes, capitalize, duration, fullTime, words } from "../../text/format";
   import Transfer from "./Transfer.svelte";
@@ -71,6 +72,23 @@
     <dd>
       {#if volume.safe_until}<Time at={volume.safe_until} />{:else}None{/if}
     </dd>
+    {#if volume.test}
+      {const { outcome, at, took_ms, why, clone_output } = $derived(volume.test)}
+      <dt>Test of the backup</dt>
+      <dd>
+        {#if outcome === "healthy"}
+          <Status state="healthy" label="Restored and healthy" />
+          <Time {at} />, in {duration(took_ms ?? 0)}
+        {:else}
+          <Status
+            state={outcome === "failed" ? "broken" : "inconclusive"}
+            label={outcome === "failed" ? "Failed" : "Not tested"}
+          />
+          <Time {at} />{why ? `, because ${why}` : ""}
+          {#if clone_output}<Output text={clone_output} />{/if}
+        {/if}
+      </dd>
+    {/if}
   </Facts>
   <Loaded query={current}>
     {#snippet children({ snapshots })}

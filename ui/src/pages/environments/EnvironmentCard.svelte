@@ -61,6 +61,10 @@
       <dt>A canary with too few requests</dt>
       <dd>{environment.pause_inconclusive ? "Pauses its rollout" : "Follows its pipeline's setting"}</dd>
     </div>
+    <div>
+      <dt>Recording requests for rehearsals</dt>
+      <dd>{environment.forbid_recording ? "Forbidden" : "Allowed"}</dd>
+    </div>
   </dl>
   <Protection {environment} />
   <Loaded query={deployments}>

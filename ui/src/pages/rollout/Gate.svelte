@@ -9,9 +9,13 @@
   const names: Partial<Record<typeof gate.gate, string>> = {
     bake: "Baking",
     convergence: "Becoming healthy",
+    fetch: "Fetching the release",
+    "stop-workers": "Stopping the old workers",
+    hold: "Holding requests",
     before: "Task before the rollout",
     after: "Task after the rollout",
   };
+  const unmeasured = ["fetch", "stop-workers", "hold", "before", "after"];
   const name = $derived(names[gate.gate] ?? "Checking");
   const wave = $derived(rollout.waves[rollout.wave - 1]);
   const progress = $derived(gate.gate === "bake" ? gate.elapsed_ms / gate.limit_ms : wave?.counts.healthy / wave?.targets.count);
@@ -25,7 +29,7 @@
     </span>
     {#if rollout.waits_for}<span class="muted">Waiting for <Sentence text={rollout.waits_for} /></span>{/if}
   </p>
-  {#if gate.gate !== "before" && gate.gate !== "after"}<Meter label="Progress of the gate" value={progress} />{/if}
+  {#if !unmeasured.includes(gate.gate)}<Meter label="Progress of the gate" value={progress} />{/if}
 </div>
 
 <style>

@@ -14,6 +14,7 @@
   import Loaded from "../../components/Loaded.svelte";
   import Notice from "../../components/Notice.svelte";
   import Page from "../../components/Page.svelte";
+  import RehearsalFindings from "../../components/RehearsalFindings.svelte";
   import ReleaseCommit from "../../components/ReleaseCommit.svelte";
   import { stateOf } from "../../components/states";
   import Status from "../../components/Status.svelte";
@@ -94,6 +95,11 @@
         <Analysis {rollout} />
         <div class="columns">
           <div class="stack">
+            {#if rollout.rehearsal}
+              <Card title="Rehearsal" note="The migration, on a copy of the data">
+                <RehearsalFindings rehearsal={rollout.rehearsal} />
+              </Card>
+            {/if}
             {#if rollout.tasks?.length}<Card title="Tasks"><TaskRuns tasks={rollout.tasks.toReversed()} withOutput /></Card>{/if}
             <Stragglers {rollout} />
             {#if rollout.verdicts.length > 0}<Verdicts verdicts={rollout.verdicts} />{/if}

@@ -9,6 +9,9 @@ const waits: Record<string, ((rollout: Rollout) => string) | undefined> = {
   promotion: () => "must be healthy in another environment first",
   frozen: () => "is waiting for the end of a freeze",
   "freeze-window": () => "is waiting for the end of a freeze window",
+  rehearsal: () => "is being rehearsed on a copy of the data",
+  "rehearsal-doubts": () => "needs a person to accept the plan of its rehearsal",
+  switch: () => "is preparing its switch",
   task: (rollout) =>
     rollout.gate?.gate === "before"
       ? "is waiting for a task before any target changes"
@@ -39,6 +42,8 @@ export function headlineOf(rollout: Rollout): string {
     case "rolled-back":
       return `${release} was rolled back${stable ? `, and ${environment} returned to ${stable}` : ""}`;
     case "canceled":
+      if (rollout.rehearsal?.state === "stopped") return `${release} was stopped by its rehearsal`;
+      if (rollout.rehearsal?.only && rollout.rehearsal.state === "done") return `${release} was rehearsed, and not deployed`;
       return `The rollout of ${release} was canceled`;
     case "preempted":
       return `A rollback replaced the rollout of ${release}`;

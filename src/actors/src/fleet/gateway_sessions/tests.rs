@@ -42,12 +42,14 @@ impl Gateway {
         Self { sending, receiving, served }
     }
 
-    /// The next message that is not a heartbeat; `None` when the session ended.
+    /// The next message that is not routine; `None` when the session ended.
     async fn receive(&mut self) -> Option<ServerToGateway> {
         let mut messages = self.receiving.by_ref().filter(|message| {
             std::future::ready(!matches!(
                 message,
-                ServerToGateway::Heartbeat | ServerToGateway::ReadTraffic
+                ServerToGateway::Heartbeat
+                    | ServerToGateway::ReadTraffic
+                    | ServerToGateway::Record(_)
             ))
         });
         timeout(WAIT_MAX, messages.next()).await.unwrap()
@@ -281,6 +283,24 @@ async fn first_routes_of_a_gateway_are_not_older_than_what_was_applied_before_it
         panic!("no routes")
     };
     assert_eq!(update.to.index, applied);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn gateway_is_told_to_record_nothing_in_a_cluster_without_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(Options::new(dir.path(), 1)).await.unwrap();
+    timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    let sessions = GatewaySessions::new(GATEWAY_GRACE, None);
+    let publishing = tokio::spawn(sessions.clone().publish(node.clone()));
+    create_environment(&node, "production").await;
+
+    let mut gateway =
+        Gateway::connect(&sessions, &node, hello(StateVersion::default(), RoutesHash::default()));
+    let nothing = ServerToGateway::Record(BTreeSet::new());
+    let told = gateway.receiving.by_ref().any(|message| std::future::ready(message == nothing));
+    assert!(timeout(WAIT_MAX, told).await.unwrap());
+    publishing.abort();
     node.shutdown().await.unwrap();
 }
 

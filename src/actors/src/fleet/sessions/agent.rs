@@ -45,6 +45,7 @@ use swell_values::{
     units::Millis,
 };
 use swell_wire::{
+    clone::AssignedClone,
     data::AssignedVolume,
     desired::StateVersion,
     frames::{self, DesiredFrames},
@@ -92,6 +93,8 @@ struct Session<'s> {
     tasks: Vec<AssignedTask>,
     /// The volumes that this session last sent. None before the first time.
     volumes: Option<Vec<AssignedVolume>>,
+    /// The clones that this session last sent.
+    clones: Vec<AssignedClone>,
     flags: SentFlags,
     addresses: SentAddresses,
     /// The interval of the history for which the agent was last asked.
@@ -255,6 +258,7 @@ async fn open<'s>(
         plan_hash: None,
         tasks: Vec::new(),
         volumes: None,
+        clones: Vec::new(),
         flags: SentFlags::new(),
         addresses: SentAddresses::new(targets_hash.unwrap_or_default()),
         usage_slot: 0,
@@ -467,7 +471,9 @@ impl Session<'_> {
         let tasks = (std::mem::replace(&mut self.tasks, tasks.clone()) != tasks)
             .then_some(ServerToAgent::Tasks(tasks));
         let plan = plan.map(ServerToAgent::Distribution);
-        let last = tasks.into_iter().chain(self.changed_volumes(&projections)).collect();
+        let volumes = self.changed_volumes(&projections);
+        let last =
+            tasks.into_iter().chain(volumes).chain(self.changed_clones(&projections)).collect();
         Changes { first: plan.into_iter().chain(flags).chain(addresses).collect(), desired, last }
     }
 
@@ -481,6 +487,17 @@ impl Session<'_> {
         let volumes = projections.volumes.of(self.target);
         let before = self.volumes.replace(volumes.clone());
         (before != self.volumes).then_some(ServerToAgent::Volumes(volumes))
+    }
+
+    /// Returns the agent's clones if they have changed. An agent finds out by itself that a clone
+    /// of an earlier session has ended.
+    fn changed_clones(&mut self, projections: &Projections) -> Option<ServerToAgent> {
+        if awaits_upgrade(self.version) {
+            return None;
+        }
+        let clones = projections.clones.of(self.target);
+        let before = std::mem::replace(&mut self.clones, clones.clone());
+        (before != clones).then_some(ServerToAgent::Clones(clones))
     }
 
     /// Returns the names and addresses that the agent lacks, unless this server is behind it.

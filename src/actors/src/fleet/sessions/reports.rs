@@ -423,6 +423,7 @@ mod tests {
             serving: true,
             instances: Vec::new(),
             failure: None,
+            switch: None,
         };
 
         let answer = PendingAck { outbox: Arc::clone(outbox), sequence, is_given: false };

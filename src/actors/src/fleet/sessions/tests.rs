@@ -268,6 +268,7 @@ fn report(progress: Progress) -> Report {
         serving: true,
         instances: Vec::new(),
         failure: None,
+        switch: None,
     }
 }
 

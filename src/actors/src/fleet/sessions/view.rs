@@ -17,7 +17,7 @@ use swell_projections::{
     presence::Presence,
     targets::Targets,
     tasks::Tasks,
-    volumes::Volumes,
+    volumes::{Clones, Volumes},
 };
 use swell_raft::{FeedItem, Node, View};
 use swell_records::{change::AppliedBatch, tables::TablesError};
@@ -33,6 +33,7 @@ pub(super) struct Projections {
     pub distribution: Distribution,
     pub tasks: Tasks,
     pub volumes: Volumes,
+    pub clones: Clones,
     pub flags: Flags,
     pub addresses: Addresses,
 }
@@ -53,6 +54,7 @@ impl Projections {
             distribution,
             tasks: Tasks::from_tables(view)?,
             volumes: Volumes::from_tables(view)?,
+            clones: Clones::from_tables(view)?,
             flags: Flags::from_tables(view)?,
             addresses: Addresses::from_tables(view)?,
         })
@@ -132,6 +134,7 @@ impl FleetView {
                 distribution,
                 tasks,
                 volumes,
+                clones,
                 flags,
                 addresses,
             } = &mut *projections;
@@ -147,6 +150,7 @@ impl FleetView {
                 distribution.update(batch, moved, &state, fleet)?
                     | tasks.update(batch)
                     | volumes.update(batch)
+                    | clones.update(batch)
                     | flags.update(batch, &state)?
                     | addresses.update(batch, &state, assignments)?,
             )

@@ -1,4 +1,4 @@
-//! Prepares a running server for a migration, and takes the fingerprint of its databases.
+//! Prepares a running server for a migration, and reads the schemas and the locks of its databases.
 //!
 //! The statements run as a superuser, so they must call no function that the application could have
 //! defined. Even planning a query on one of its tables does that, for an index with an expression.
@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::server::{Server, Session, number};
-use crate::data::{error::DataError, migration_tools::LISTS_OF_STEPS};
+use crate::data::{error::DataError, migration_tools::LISTS_OF_STEPS, schema::Column};
 use swell_records::data::Fingerprint;
 use swell_values::digest::Digest;
 
@@ -18,6 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const DATABASES_MAX: usize = 16;
 /// The most rows in the lists of applied steps of one database.
 const STEPS_MAX: usize = 50_000;
+/// The most columns of one database that are compared.
+const COLUMNS_MAX: usize = 50_000;
 /// Objects with a lower id are part of PostgreSQL itself.
 const FIRST_USER_ID: u32 = 16384;
 /// The catalogs of the parts of a schema other than tables, indexes and their columns.
@@ -50,18 +52,10 @@ pub(super) fn end_abandoned_queries(server: &Server) -> Result<(), DataError> {
 /// The fingerprint of all databases of `server`.
 pub(super) fn fingerprint(server: &Server) -> Result<Fingerprint, DataError> {
     let mut session = server.session(TIMEOUT)?;
-    let [ids] = session.ask(
-        "SELECT string_agg(oid::text, ' ' ORDER BY oid) FROM pg_database
-        WHERE datallowconn AND NOT datistemplate",
-    )?;
-    if ids.split_whitespace().count() > DATABASES_MAX {
-        return Err(DataError::other("PostgreSQL has too many databases to compare them"));
-    }
-
     let mut schemas = String::new();
     let mut applied = String::new();
-    for id in ids.split_whitespace() {
-        enter(&mut session, number(id)?)?;
+    for id in databases(&mut session)? {
+        enter(&mut session, id)?;
         let [schema] = session.ask(&schema_query())?;
         schemas += &schema;
         applied += &applied_steps(&mut session)?;
@@ -71,6 +65,79 @@ pub(super) fn fingerprint(server: &Server) -> Result<Fingerprint, DataError> {
 
     let digest = |text: String| (!text.is_empty()).then(|| Digest::of(text.as_bytes()));
     Ok(Fingerprint { schema: digest(schemas), applied: digest(applied), contents: digest(next_id) })
+}
+
+/// The columns of all tables and views of `server`, table by table.
+pub(super) fn columns(server: &Server) -> Result<Vec<Column>, DataError> {
+    // A partition has the columns of its table, and comes and goes with the data.
+    let query = format!(
+        "SELECT json_build_array(class.oid::int8, class.oid::regclass::text, attnum, attname,
+            format_type(atttypid, atttypmod),
+            attnotnull AND NOT atthasdef AND attidentity = '')
+        FROM pg_class AS class JOIN pg_attribute ON attrelid = class.oid
+        WHERE class.oid >= {FIRST_USER_ID} AND relkind IN ('r', 'p', 'v', 'm')
+            AND relpersistence <> 't' AND NOT relispartition AND attnum > 0 AND NOT attisdropped
+        ORDER BY class.oid, attnum;"
+    );
+    let mut session = server.session(TIMEOUT)?;
+    let mut columns = Vec::new();
+    for id in databases(&mut session)? {
+        enter(&mut session, id)?;
+        session.for_each_line(&query, COLUMNS_MAX, |line| columns.extend(column_of(id, line)))?;
+    }
+    Ok(columns)
+}
+
+fn column_of(database: u32, line: &str) -> Option<Column> {
+    let (table_id, table, number, name, kind, is_required): (_, String, _, _, _, _) =
+        serde_json::from_str(line).ok()?;
+    let table = table.strip_prefix("public.").unwrap_or(&table).to_owned();
+    Some(Column {
+        database: database.to_string(),
+        table,
+        table_id,
+        number,
+        name,
+        kind,
+        is_required,
+    })
+}
+
+/// A session that looks at the locks of a server.
+pub(crate) struct Locks(Session);
+
+impl Locks {
+    pub(super) fn watch(server: &Server) -> Result<Self, DataError> {
+        server.session(Duration::MAX).map(Self)
+    }
+
+    /// The tables to which nobody can write now, each as its database and its id.
+    pub fn held(&mut self) -> Result<Vec<(String, u32)>, DataError> {
+        let query = format!(
+            "SELECT DISTINCT database, relation FROM pg_locks
+            WHERE granted AND locktype = 'relation' AND relation >= {FIRST_USER_ID} AND mode IN
+                ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock');"
+        );
+        let table_of = |line: &str| {
+            let (database, table) = line.split_once('|')?;
+            Some((database.to_owned(), table.parse().ok()?))
+        };
+        let mut held = Vec::new();
+        self.0.for_each_line(&query, COLUMNS_MAX, |line| held.extend(table_of(line)))?;
+        Ok(held)
+    }
+}
+
+/// The ids of the databases that applications may use.
+fn databases(session: &mut Session) -> Result<Vec<u32>, DataError> {
+    let [ids] = session.ask(
+        "SELECT string_agg(oid::text, ' ' ORDER BY oid) FROM pg_database
+        WHERE datallowconn AND NOT datistemplate",
+    )?;
+    if ids.split_whitespace().count() > DATABASES_MAX {
+        return Err(DataError::other("PostgreSQL has too many databases to compare them"));
+    }
+    ids.split_whitespace().map(number).collect()
 }
 
 /// Moves `session` to the database `id`. Its name stays in a variable of `psql`, which quotes it.

@@ -10,7 +10,7 @@
 //! - `base_backup`: packs the files of a running server
 //! - `recovery`: replays the WAL on staged files, and sets the password
 //! - `wal`: sends the new WAL, and makes restore points
-//! - `migrations`: prepares a server for a migration, and takes its fingerprint
+//! - `migrations`: prepares a server for a migration, and sees what that does
 //! - `server`: connects to a running server
 //! - `cluster`: the files of a data directory
 //! - `as_owner`: runs a program as the owner of the data
@@ -33,7 +33,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub(super) use self::{base_backup::BaseBackup, server::Server};
+pub(super) use self::{base_backup::BaseBackup, migrations::Locks, server::Server};
 use self::{
     cluster::Cluster,
     recovery::{Password, Recovery},
@@ -41,7 +41,8 @@ use self::{
     wal::Sender,
 };
 use super::{
-    beside::Beside, directories::Directories, error::DataError, site::Site, stand_in::StandIn,
+    beside::Beside, directories::Directories, error::DataError, schema::Column, site::Site,
+    stand_in::StandIn,
 };
 use swell_records::data::{FailureKind, Fingerprint, Method, Source, Work};
 use swell_sandbox::shim::{Isolation, SECRETS_FOLDER, ShimSecrets, ShimSpec};
@@ -207,6 +208,19 @@ pub(super) fn fingerprint(
     directories: &Directories,
 ) -> Result<Option<Fingerprint>, DataError> {
     connect_if_present(site, directories)?.as_ref().map(migrations::fingerprint).transpose()
+}
+
+/// The columns of the PostgreSQL in `directories`. None if they hold none.
+pub(super) fn columns(
+    site: &Site,
+    directories: &Directories,
+) -> Result<Option<Vec<Column>>, DataError> {
+    connect_if_present(site, directories)?.as_ref().map(migrations::columns).transpose()
+}
+
+/// Begins to watch the locks of the volume's PostgreSQL. None if it holds none.
+pub(super) fn watch_locks(site: &Site) -> Result<Option<Locks>, DataError> {
+    connect_if_present(site, &site.directories()?)?.as_ref().map(Locks::watch).transpose()
 }
 
 fn connect_if_present(site: &Site, directories: &Directories) -> Result<Option<Server>, DataError> {

@@ -125,6 +125,7 @@ fn release(binding: u64, entries: &[&str]) -> DesiredRelease {
         services: [("db".parse().unwrap(), service)].into(),
         beside: None,
         healing: None,
+        switch: None,
     }
 }
 

@@ -11,7 +11,12 @@ use crate::{
     input::parse_optional,
     output::{info, table},
 };
-use swell_api::data::{DataTransferView, SnapshotView, VolumeFilter, VolumeView};
+use swell_api::{
+    data::{
+        BackupTestOutcome, BackupTestView, DataTransferView, SnapshotView, VolumeFilter, VolumeView,
+    },
+    rollout::rehearsal::seconds,
+};
 use swell_client::{Answer, api};
 
 /// Maximum length of a phrase that comes from a target.
@@ -53,7 +58,7 @@ pub async fn list(context: &Context, args: ListArgs) -> Result<Exit> {
             or_dash(newest.map(|snapshot| snapshot.method.to_string())),
             age(newest.map(SnapshotView::until), now),
             age(volume.safe_until, now),
-            or_dash(Some(notes(volume).join("; "))),
+            or_dash(Some(notes(volume, now).join("; "))),
         ]
     };
     let header = [
@@ -91,11 +96,25 @@ pub fn age(at: Option<u64>, now: u64) -> String {
     at.map_or_else(|| "none".to_owned(), |at| human::ago(at, now))
 }
 
-/// What is unusual about a volume, in phrases.
-fn notes(volume: &VolumeView) -> Vec<String> {
+/// The test of a backup in a phrase, such as `restored and healthy 2d ago, in 41 s`.
+pub fn tested(test: &BackupTestView, now: u64) -> String {
+    let ago = human::ago(test.at, now);
+    let why = test.why.as_deref().unwrap_or_default();
+    match test.outcome.known() {
+        Some(BackupTestOutcome::Healthy) => {
+            format!("restored and healthy {ago}, in {}", seconds(test.took_ms.unwrap_or_default()))
+        }
+        Some(BackupTestOutcome::Failed) => format!("failed its test {ago}"),
+        Some(BackupTestOutcome::Untested) | None => format!("not tested {ago}, because {why}"),
+    }
+}
+
+/// The test of a volume's backup, and what is unusual about the volume, in phrases.
+fn notes(volume: &VolumeView, now: u64) -> Vec<String> {
     let running = volume.transfer.iter().filter(|transfer| !transfer.ended);
     let mut notes = Vec::from_iter(running.map(in_progress));
     notes.extend(standing(volume));
+    notes.extend(volume.test.iter().map(|test| format!("backup {}", tested(test, now))));
     notes.extend(volume.trouble.iter().map(|text| human::one_line(text, PHRASE_CHARS_MAX)));
     notes
 }
@@ -133,12 +152,15 @@ fn facts(context: &Context, volume: &VolumeView) -> String {
         ("target", volume.target.clone()),
         ("time zone", zone.iana_name().map_or_else(|| human::offset(now, zone), str::to_owned)),
         ("safe copy", age(volume.safe_until, now)),
+        ("backup", volume.test.as_ref().map(|test| tested(test, now)).unwrap_or_default()),
         ("note", standing(volume).unwrap_or_default()),
         ("taking", volume.taking.map(|number| format!("snapshot {number}")).unwrap_or_default()),
         ("transfer", transfer.unwrap_or_default()),
     ];
     let trouble = volume.trouble.iter().map(|text| human::one_line(text, 2 * PHRASE_CHARS_MAX));
     lines.extend(trouble.map(|text| ("trouble", text)));
+    let said = volume.test.iter().flat_map(|test| test.clone_output.lines());
+    lines.extend(said.map(|line| ("its test", human::one_line(line, 2 * PHRASE_CHARS_MAX))));
     info(lines)
 }
 

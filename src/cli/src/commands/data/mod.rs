@@ -5,6 +5,7 @@
 //! - `snapshots`: `snapshot` and `rm`
 //! - `transfers`: `restore`, `move` and `cancel`
 //! - `files`: `import` and `export`
+//! - `open`: runs a command on a copy
 //! - `rebind`: `reset` and `confirm`, which copy nothing
 //! - `password`: `rotate-password`
 //! - `wait`: follows a snapshot or a transfer until it ends
@@ -12,6 +13,7 @@
 
 mod files;
 mod list;
+mod open;
 mod password;
 mod rebind;
 pub(super) mod safety;
@@ -41,6 +43,8 @@ pub enum DataCommand {
     Snapshot(snapshots::SnapshotArgs),
     /// Brings back the data of an earlier moment, or the data of a lost target
     Restore(transfers::RestoreArgs),
+    /// Opens a prompt, or runs a command, on a sealed copy of the data of an earlier moment
+    Open(open::OpenArgs),
     /// Copies the data to another target while the service runs, and then switches over
     Move(transfers::MoveArgs),
     /// Ends a running restore or move, and keeps the present data
@@ -66,6 +70,7 @@ pub async fn run(context: &Context, command: DataCommand) -> Result<Exit> {
         DataCommand::Show(args) => list::show(context, args).await,
         DataCommand::Snapshot(args) => snapshots::take(context, args).await,
         DataCommand::Restore(args) => transfers::restore(context, args).await,
+        DataCommand::Open(args) => open::open(context, args).await,
         DataCommand::Move(args) => transfers::move_data(context, args).await,
         DataCommand::Cancel(args) => transfers::cancel(context, args).await,
         DataCommand::Import(args) => files::import(context, args).await,

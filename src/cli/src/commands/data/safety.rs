@@ -1,6 +1,6 @@
 //! What `swell status` and `swell doctor` say about data: how old its newest safe copy is.
 
-use super::list::{age, in_progress};
+use super::list::{age, in_progress, tested};
 use crate::{
     check::Check,
     commands::{choose, or_dash},
@@ -30,7 +30,12 @@ pub fn status(context: &Context, deployments: &[DeploymentView]) -> String {
             or_dash(data.transfer.as_ref().map(in_progress)),
         ]
     });
-    format!("\n{}", table(["DATA", "SNAPSHOT", "SAFE COPY", "TRANSFER"], rows, ""))
+    let mut text = format!("\n{}", table(["DATA", "SNAPSHOT", "SAFE COPY", "TRANSFER"], rows, ""));
+    for (DeploymentView { pipeline, environment, .. }, data) in all {
+        let line = |test| format!("backup of {pipeline}/{environment}: {}\n", tested(test, now));
+        text.extend(data.test.as_ref().map(line));
+    }
+    text
 }
 
 /// The check of `swell doctor` on the destination's copies. None if there is no data to copy, or no

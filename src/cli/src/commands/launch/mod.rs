@@ -297,11 +297,9 @@ async fn finish(
     }
     let addresses = client.send(api::get_addresses(environment, pipeline)).await?;
     let mut lines = Vec::new();
-    if let Some(GivenVariables { file, published, .. }) = checked {
-        let published = if place.has_pipeline { published.as_deref() } else { None };
+    if let Some(GivenVariables { file, .. }) = checked {
         let allows_debug = hazards.allows(swell_init::HazardKind::Debug);
-        let addresses = &addresses.view;
-        let pages = FrontPages { context, place, file, published, addresses, allows_debug };
+        let pages = FrontPages { context, place, file, addresses: &addresses.view, allows_debug };
         let seen = context.interrupt.cancelable(pages.check()).await;
         lines = seen.inspect_err(|_| context.output.progress(text.trim_end()))?;
     }

@@ -116,6 +116,7 @@ impl Place {
                 min_bake: None,
                 max_first_wave: None,
                 pause_inconclusive: false,
+                forbid_recording: false,
             };
             client.send(api::create_environment(&request)).await?;
             context

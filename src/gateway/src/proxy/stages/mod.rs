@@ -11,6 +11,7 @@ pub mod https_redirect;
 pub mod keep_alive;
 pub mod logging;
 pub mod own_response;
+pub mod recording;
 pub mod relay;
 pub mod request_body;
 pub mod request_id;

@@ -45,6 +45,8 @@ pub enum ConditionKind {
     OldCopy,
     /// A part of a snapshot has no intact copy.
     DataDamaged,
+    /// A backup could not be restored into a clone, or its service did not start on it.
+    DataTestFailed,
     /// The last snapshot of a service's data failed, or none was taken when it was due.
     DataSnapshotFailed,
     /// PostgreSQL's WAL is not being saved, or has a gap.

@@ -15,6 +15,18 @@ pub struct Fingerprint {
     pub contents: Option<Digest>,
 }
 
+impl Fingerprint {
+    /// Whether the schema, or the list of applied steps, is another one in `later`.
+    pub fn is_migrated_in(&self, later: &Self) -> bool {
+        self.schema != later.schema || self.applied != later.applied
+    }
+
+    /// Whether nothing at all was written before `later` was taken.
+    pub fn is_untouched_in(&self, later: &Self) -> bool {
+        self.contents.is_some() && self.contents == later.contents
+    }
+}
+
 /// The fingerprints of a volume around its latest deploy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Comparison {

@@ -10,7 +10,7 @@ use swell_values::{
 
 use super::{
     fingerprint::Fingerprint,
-    snapshot::{Cause, Method, Until},
+    snapshot::{Cause, Method, Snapshot, Until},
 };
 
 /// One piece of work for one target. A volume has at most one at a time.
@@ -58,6 +58,23 @@ pub struct Source {
     pub until: Until,
     /// Whether PostgreSQL's role gets the current password. False for a move.
     pub sets_password: bool,
+}
+
+impl Source {
+    /// `snapshot`, with its WAL up to `until`. PostgreSQL gets the current password.
+    pub fn of(snapshot: &Snapshot, until: Until) -> Self {
+        let wal = snapshot.wal.as_ref().and_then(|wal| wal.head);
+        Self {
+            snapshot: snapshot.number,
+            root: snapshot.root,
+            bytes: snapshot.bytes,
+            method: snapshot.method,
+            directories: snapshot.directories.clone(),
+            wal,
+            until: if wal.is_some() { until } else { Until::Snapshot },
+            sets_password: true,
+        }
+    }
 }
 
 /// An agent's report on its job. An `age` is the time since the moment that the data shows, so that

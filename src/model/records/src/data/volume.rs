@@ -62,6 +62,9 @@ pub struct Volume {
     /// What shows the effect of the latest migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Box<Comparison>>,
+    /// The last attempt to start its backup in a clone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test: Option<crate::clone::BackupTest>,
     /// The running restore or move, or else the most recent one.
     pub transfer: Option<Transfer>,
     /// Targets that a move has left after a final snapshot. Their files hold nothing else.
@@ -122,6 +125,7 @@ impl Volume {
             wal_failure: None,
             guards: Vec::new(),
             comparison: None,
+            test: None,
             transfer: None,
             left_behind: RoaringBitmap::new(),
             revision: 0,

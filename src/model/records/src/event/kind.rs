@@ -372,6 +372,10 @@ names! {
     DataImported => "data.imported",
     /// A person downloaded a snapshot.
     DataExported => "data.exported",
+    /// A person opened a clone of a volume's data, to run a command on it.
+    DataOpened => "data.opened",
+    /// A backup was restored into a clone and started, or that was tried.
+    DataBackupTested => "data.backup-tested",
     /// A run of a task was created and waits for a target.
     TaskQueued => "task.queued",
     /// An idempotent task runs again because its result is unknown.
@@ -442,6 +446,16 @@ names! {
     RolloutFreezeOverridden => "rollout.freeze-overridden",
     /// A person told a rollout to skip all of its remaining bakes.
     RolloutBakesSkipped => "rollout.bakes-skipped",
+    /// The rehearsal of a deploy's migration began on a clone.
+    RolloutRehearsalStarted => "rollout.rehearsal-started",
+    /// A rehearsal ended and chose the deploy's plan, or could not take place.
+    RolloutRehearsed => "rollout.rehearsed",
+    /// A rehearsal chose a plan that a person has to accept.
+    RolloutPlanDoubted => "rollout.plan-doubted",
+    /// A person accepted the plan that a rehearsal had chosen.
+    RolloutPlanAccepted => "rollout.plan-accepted",
+    /// The old release of a switch was started again before its migration had ended.
+    RolloutHoldEnded => "rollout.hold-ended",
     /// A bake was shortened, because it has its evidence or the release ends an outage.
     RolloutBakeChanged => "rollout.bake-changed",
     /// A bake or the wait for a wave began again, because it was disturbed from outside.

@@ -219,6 +219,9 @@ pub struct Report {
     pub instances: Vec<InstanceObserved>,
     /// The last failure of that release.
     pub failure: Option<TargetFailure>,
+    /// The stage of a switch that the target was given, once it has done its part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<crate::rollout::switch::SwitchStep>,
 }
 
 /// The longest text of a failure that state keeps, in bytes.
@@ -443,6 +446,7 @@ mod tests {
             serving,
             instances: Vec::new(),
             failure: None,
+            switch: None,
         }
     }
 

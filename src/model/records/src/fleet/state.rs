@@ -303,6 +303,9 @@ pub struct PolicyLimits {
     /// Whether a bake with too few requests to judge pauses the rollout, and `mode = "shadow"` is
     /// ignored.
     pub pause_inconclusive: bool,
+    /// Whether gateways must not record requests for rehearsals.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forbid_recording: bool,
     pub protection: Protection,
     pub freeze_windows: Vec<FreezeWindow>,
     /// The environments that may use the same targets, even if this one is protected.
@@ -323,6 +326,8 @@ pub struct EnvironmentEdit {
     /// 100% lifts the limit.
     pub max_first_wave: Option<Amount>,
     pub pause_inconclusive: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forbid_recording: Option<bool>,
     /// Accepts that the new selector takes a service down.
     #[serde(default)]
     pub allow_outage: bool,

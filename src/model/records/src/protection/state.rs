@@ -166,6 +166,12 @@ pub struct Clearance {
     /// Whether a person accepts that the deploy discards database files outside the data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_data_loss: bool,
+    /// None for a deploy without a migration, and before its rehearsal has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<Box<crate::clone::Rehearsal>>,
+    /// Whether the rollout ends after its rehearsal.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_rehearses: bool,
 }
 
 const fn is_zero(count: &u32) -> bool {

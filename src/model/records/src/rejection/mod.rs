@@ -20,6 +20,7 @@ use crate::{
     access::Forbidden,
     accessory::AccessoryRejection,
     archive::ArchiveRejection,
+    clone::CloneRejection,
     cluster::clock::CLOCK_CONFIRM_AFTER,
     data::DataRejection,
     domain::DomainRejection,
@@ -90,6 +91,12 @@ impl From<AccessoryRejection> for RuleError {
 impl From<DataRejection> for RuleError {
     fn from(rejection: DataRejection) -> Self {
         Self::Rejected(Rejection::Data(Box::new(rejection)))
+    }
+}
+
+impl From<CloneRejection> for RuleError {
+    fn from(rejection: CloneRejection) -> Self {
+        Self::Rejected(Rejection::Clone(Box::new(rejection)))
     }
 }
 
@@ -223,6 +230,8 @@ pub enum Rejection {
     Accessory(Box<AccessoryRejection>),
     #[error(transparent)]
     Data(Box<DataRejection>),
+    #[error(transparent)]
+    Clone(Box<CloneRejection>),
     #[error(transparent)]
     Domain(Box<DomainRejection>),
     #[error(transparent)]
@@ -418,6 +427,7 @@ impl Rejection {
             Rejection::Placement(rejection) => rejection.code(),
             Rejection::Accessory(rejection) => rejection.code(),
             Rejection::Data(rejection) => rejection.code(),
+            Rejection::Clone(rejection) => rejection.code(),
             Rejection::Domain(rejection) => rejection.code(),
             Rejection::Team(rejection) => rejection.code(),
             Rejection::Forbidden(forbidden) => forbidden.code(),

@@ -19,6 +19,9 @@ pub enum RefusedStep {
     /// A rollback cannot be paused: the touched targets must be reverted first.
     #[error("be paused until its changed targets have been rolled back")]
     PauseRollback,
+    /// A switch cannot be paused while gateways hold the requests of its users.
+    #[error("be paused while requests wait for its switch")]
+    PauseSwitch,
     #[error("be resumed")]
     Resume,
     #[error("be resumed: it is not paused")]

@@ -57,6 +57,11 @@ pub enum Remedy {
         consent: Consent,
     },
     Undeploy(DeploymentId),
+    /// Deploy a release that its rehearsal has stopped, without another one.
+    DeployUnrehearsed {
+        deployment: DeploymentId,
+        release: ReleaseId,
+    },
     Scale {
         deployment: DeploymentId,
         service: ServiceName,
@@ -79,6 +84,10 @@ pub enum Remedy {
     },
     /// Skips all bakes that a rollout has left.
     SkipBakes(RolloutId),
+    /// Lets a deploy go on without the rehearsal that it waits for.
+    SkipRehearsal(RolloutId),
+    /// Accepts the plan that a rehearsal has chosen.
+    AcceptPlan(RolloutId),
     Approve(RolloutId),
     OverrideFreeze(RolloutId),
     ClearQuarantine {

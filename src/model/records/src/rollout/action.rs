@@ -56,8 +56,15 @@ pub enum RolloutAction {
     /// Creates releases and rollouts for the accessories that a waiting deploy needs and that do
     /// not run: `release.created`, `rollout.created`. Cancels the deploy if one is refused.
     StartAccessories { rollout: RolloutId },
+    /// Begins the rehearsal of a deploy that waits for nothing else: `rollout.rehearsal-started`,
+    /// or `rollout.rehearsed` if it cannot have one. Ends a rollout that only rehearses, once it
+    /// has the outcome: `rollout.canceled`.
+    Rehearse { rollout: RolloutId },
     /// Asks for the snapshots that a waiting deploy needs. Appends no event.
     TakeSnapshots { rollout: RolloutId },
+    /// Lets the old release of a switch start again, because its migration waits for a person:
+    /// `rollout.hold-ended`.
+    EndHold { rollout: RolloutId },
     /// Starts a rollout that is no longer blocked, with the given plan: `rollout.started`.
     Start {
         rollout: RolloutId,
@@ -178,7 +185,9 @@ pub enum RolloutAction {
     /// healthy, unless the user forces it and gives a reason. If an irreversible release failed in
     /// the middle of a wave, the rollout continues with that wave: `rollout.resumed`.
     ///
-    /// Also ends a withdrawal, even after the rollout has ended: `rollout.release-kept`.
+    /// Also ends a withdrawal, even after the rollout has ended: `rollout.release-kept`. For a
+    /// deploy that waits for its rehearsal, it skips that, and needs a reason: `rollout.rehearsed`.
+    /// After the rehearsal, it accepts the plan: `rollout.plan-accepted`.
     Promote { rollout: RolloutId, force: bool, why: Option<String> },
     /// Skips the current bake and all later ones: `rollout.bakes-skipped`. Proposed by users, with
     /// a reason. With `force`, it also passes the current gate as a forced promotion does.

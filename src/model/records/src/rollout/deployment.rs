@@ -214,6 +214,9 @@ pub struct Deployment {
     /// Set while its data, or that of one of its accessories, is being restored or moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<TransferHold>,
+    /// The switch of the running rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<Box<super::switch::Switch>>,
     /// The log index of its last change; 0 before it was first stored.
     #[serde(default)]
     pub revision: u64,
@@ -429,6 +432,7 @@ impl Deployment {
             fence: Fence::default(),
             old_copies: Vec::new(),
             transfer: None,
+            switch: None,
             revision: 0,
         }
     }

@@ -13,6 +13,7 @@ pub mod record;
 mod restart;
 pub mod split;
 pub mod state;
+pub mod switch;
 mod tally;
 pub mod watch;
 

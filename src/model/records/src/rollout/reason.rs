@@ -83,6 +83,10 @@ pub enum BlockReason {
     Transfer(VolumeKey),
     /// The snapshot that comes before the deploy is being taken, or has failed.
     Snapshot { volume: VolumeKey, has_failed: bool },
+    /// The migration is being rehearsed on a clone.
+    Rehearsal,
+    /// A person has to accept the plan that the rehearsal has chosen.
+    RehearsalDoubts,
     /// The leader has not planned the rollout yet.
     Planning,
 }
@@ -175,6 +179,8 @@ pub enum EndReason {
     /// The rollout could not start, because the rules reject every plan for it or the requested
     /// plan is out of date.
     Rejected(Box<Rejection>),
+    /// A person asked only for the rehearsal, which did not stop the release.
+    Rehearsed,
     /// A rollback took its place.
     Preempted { by: RolloutId, why: Option<String> },
     /// The rollout had to roll back before it had changed any target.
@@ -213,6 +219,9 @@ pub enum Evidence {
         /// Targets that were disconnected, were cordoned or had no free ports. They converge later.
         left_out: u64,
     },
+    /// The targets have done their part of a stage of the switch, apart from the `missing` ones.
+    /// With a passing verdict, those are lost.
+    Switch { ready: u64, missing: TargetSample },
     /// The wave baked. The fields count all targets that were changed so far.
     Baked { healthy: u64, changed: u64, duration: Millis },
     /// More targets failed than `max_failures` allows.
@@ -353,6 +362,8 @@ pub enum WaitReason {
     Paused { by: Principal, reason: PauseReason },
     /// Waits for targets to become healthy.
     Convergence { targets: TargetSample, remaining: Millis },
+    /// Waits for targets to do their part of a stage of the switch.
+    Switch { gate: Gate, targets: TargetSample },
     /// Waits for the run of a task. `earlier` is another rollout's migration that must end first.
     Task {
         run: TaskId,
@@ -420,6 +431,9 @@ impl WaitReason {
             }
             WaitReason::Blocked(BlockReason::Frozen(_)) => "frozen",
             WaitReason::Blocked(BlockReason::Planning) => "planning",
+            WaitReason::Blocked(BlockReason::Rehearsal) => "rehearsal",
+            WaitReason::Blocked(BlockReason::RehearsalDoubts) => "rehearsal-doubts",
+            WaitReason::Switch { .. } => "switch",
             WaitReason::Blocked(BlockReason::Window { .. }) => "freeze-window",
             WaitReason::Blocked(BlockReason::Promotion(_)) => "promotion",
             WaitReason::Blocked(BlockReason::Approval { .. }) => "approval",
@@ -448,7 +462,7 @@ impl WaitReason {
     pub fn needs_person(&self) -> bool {
         match self {
             WaitReason::Paused { .. }
-            | WaitReason::Blocked(BlockReason::Approval { .. })
+            | WaitReason::Blocked(BlockReason::Approval { .. } | BlockReason::RehearsalDoubts)
             | WaitReason::TaskUnknown { .. }
             | WaitReason::RegionUnhealthy { .. }
             | WaitReason::HealthyTargetsLost { .. }
@@ -457,6 +471,7 @@ impl WaitReason {
             | WaitReason::NoTargetsHealthy { .. } => true,
             WaitReason::Blocked(_)
             | WaitReason::NextStep
+            | WaitReason::Switch { .. }
             | WaitReason::Task { .. }
             | WaitReason::Rollback(_)
             | WaitReason::Convergence { .. }

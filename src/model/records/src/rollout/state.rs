@@ -145,6 +145,12 @@ pub struct DeployOptions {
     /// For a rollback: its release gets the versions of secrets that the stable release has.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_secrets: bool,
+    /// Deploys without a rehearsal. Needs a reason, and the right to skip a gate.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_rehearsal: bool,
+    /// Ends after the rehearsal, and deploys nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_rehearses: bool,
 }
 
 /// The settings that control how waves are changed and judged. They come from the pipeline file,
@@ -228,6 +234,8 @@ pub enum Unsplit {
     InPlace,
     /// The old release has no matching HTTP service that can keep running beside the new one.
     OldRelease,
+    /// The rehearsal found that the old release may not survive the migration, so it stops first.
+    Switch,
 }
 
 /// One step of a wave. The step ends when its checks have passed first, and then its own gate.

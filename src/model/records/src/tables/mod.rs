@@ -209,6 +209,8 @@ pub enum Table {
     Volumes,
     /// The record of the destination of backups.
     Destination,
+    /// Clones, by the pipeline and the environment of their application.
+    Clones,
 }
 
 impl Table {

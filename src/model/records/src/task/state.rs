@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use swell_pipeline_file::Task;
 use swell_values::{
     digest::Digest,
-    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName, TaskId},
+    ids::{
+        BuildId, CloneId, EnvironmentName, PipelineName, ReleaseId, RolloutId, TargetName, TaskId,
+    },
     principal::Principal,
     units::Timestamp,
 };
@@ -26,7 +28,13 @@ pub enum Trigger {
     /// The task's cron expression was due at this time.
     Schedule(Timestamp),
     /// A person requested the run, optionally on a specific target.
-    Manual { input: Option<Input>, target: Option<u32> },
+    Manual {
+        input: Option<Input>,
+        target: Option<u32>,
+        /// The clone of the application on whose data it runs, in place of the real data.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        clone: Option<CloneId>,
+    },
 }
 
 /// The standard input of a command that a person runs.

@@ -10,8 +10,10 @@ mod fenced;
 mod tests;
 
 use swell_records::{
+    build::BuildAction,
     cluster::Cluster,
     command::{Action, Command, IDEMPOTENCY_KEY_BYTES_MAX, Outcome},
+    data::DataAction,
     idempotency::{
         IDEMPOTENCY_KEY_AGE_MAX, IDEMPOTENCY_KEYS_MAX, IdempotencyKeyByTime, IdempotencyRecord,
     },
@@ -33,6 +35,7 @@ use crate::{
     authorization::weakening::PolicyChange,
     context::{Applied, Context, recording::RecordingTables},
     control_plane::lifecycle::impact::check_dependents,
+    workload::data::clones,
     workload::data_at_risk::StopCheck,
 };
 
@@ -158,6 +161,11 @@ fn dispatch<T: Tables>(
         Action::Repository(action) => crate::source::repository::apply::apply(context, action),
         Action::Pipeline(action) => crate::source::pipeline::apply::apply(context, action),
         Action::Trigger(action) => crate::source::trigger::apply::apply(context, action),
+        Action::Build(action @ BuildAction::Assign { build, .. }) => {
+            let subject = crate::build::apply::apply(context, action)?;
+            clones::rehearsal::prepare(context, &context.build(*build)?)?;
+            Ok(subject)
+        }
         Action::Build(action) => crate::build::apply::apply(context, action),
         Action::Cache(action) => crate::build::cache::apply::apply(context, action),
         Action::Artifact(action) => crate::artifact::release::apply::apply(context, action),
@@ -187,7 +195,13 @@ fn dispatch<T: Tables>(
             }
             Ok(subject)
         }
+        Action::Data(action @ DataAction::Report { volume, .. }) => {
+            let subject = crate::workload::data::apply::apply(context, action)?;
+            clones::apply::follow(context, &volume.deployment.owner())?;
+            Ok(subject)
+        }
         Action::Data(action) => crate::workload::data::apply::apply(context, action),
+        Action::Clone(action) => clones::apply::apply(context, action),
         Action::Domain(action) => crate::network::domain::apply::apply(context, action),
         Action::Flag(action) => crate::workload::flag::apply::apply(context, action),
         Action::AllowDataLoss(action) => {

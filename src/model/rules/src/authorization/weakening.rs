@@ -73,6 +73,7 @@ pub(crate) fn losses(before: &PolicyLimits, after: &PolicyLimits) -> Vec<Loss> {
         min_bake,
         max_first_wave,
         pause_inconclusive,
+        forbid_recording,
         protection,
         freeze_windows,
         shares_with,
@@ -92,6 +93,9 @@ pub(crate) fn losses(before: &PolicyLimits, after: &PolicyLimits) -> Vec<Loss> {
     }
     if *pause_inconclusive && !after.pause_inconclusive {
         all.push(loss("inconclusive", "", ["pause"], ["proceed"]));
+    }
+    if *forbid_recording && !after.forbid_recording {
+        all.push(loss("recording", "", ["forbid"], ["allow"]));
     }
     if after.shares_with.keys().any(|other| !shares_with.contains_key(other)) {
         all.push(loss("shares_with", "none", shares_with.keys(), after.shares_with.keys()));

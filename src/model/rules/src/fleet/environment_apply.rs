@@ -174,6 +174,7 @@ fn edit<T: Tables>(
     context.check_revision(&subject, before.revision)?;
     let policy = PolicyLimits {
         pause_inconclusive: edit.pause_inconclusive.unwrap_or(before.policy.pause_inconclusive),
+        forbid_recording: edit.forbid_recording.unwrap_or(before.policy.forbid_recording),
         min_bake: edit.min_bake.or(before.policy.min_bake).filter(|least| least.0 > 0),
         max_first_wave: edit
             .max_first_wave
@@ -233,7 +234,7 @@ fn edited_sharing(
 }
 
 /// The settings as events show them.
-fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static str, String); 5] {
+fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static str, String); 6] {
     let shares_with = policy.shares_with.iter().map(|(other, sharing)| match sharing {
         Sharing::Allowed => other.to_string(),
         Sharing::Unconfirmed => format!("{other} (unconfirmed)"),
@@ -242,6 +243,7 @@ fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static st
         ("shares_with", joined(shares_with)),
         ("selector", format!("{selector:?}")),
         ("pause_inconclusive", policy.pause_inconclusive.to_string()),
+        ("forbid_recording", policy.forbid_recording.to_string()),
         ("min_bake", policy.min_bake.unwrap_or_default().to_string()),
         (
             "max_first_wave",

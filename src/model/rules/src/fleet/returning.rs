@@ -83,6 +83,7 @@ impl ReturningAgent {
                     serving: false,
                     instances,
                     failure: None,
+                    switch: None,
                 });
             }
         }
@@ -108,6 +109,7 @@ mod tests {
             serving: true,
             instances: Vec::new(),
             failure: None,
+            switch: None,
         }
     }
 

@@ -51,7 +51,7 @@ mod tests {
         command::ClusterAction,
         event::{DataKey, EventKind},
         fleet::{FleetAction, observation::Progress},
-        notification::NotificationCursor,
+        notification::{NotificationCursor, REHEARSE_ONLY},
         rollout::{Purpose, Verdict},
         tables::key,
     };
@@ -146,6 +146,19 @@ mod tests {
             assert_eq!(topic(kind, &[]), [Topic::FailedServer], "{kind}");
         }
         assert_eq!(topic(EventKind::RolloutPaused, &[(DataKey::Reason, "requested")]), []);
+    }
+
+    #[test]
+    fn rehearsal_notifies_if_it_stops_or_holds_a_real_deploy() {
+        let event = World::new().applied.remove(0).events.remove(0);
+        let topic = |kind, verdict: &str, purpose: &str| {
+            let data = [(DataKey::Verdict, verdict.into()), (DataKey::Purpose, purpose.into())];
+            Topic::of(&Event { kind, data: data.into(), ..event.clone() })
+        };
+        assert_eq!(topic(EventKind::RolloutRehearsed, "stop", "deploy"), [Topic::Rollback]);
+        assert_eq!(topic(EventKind::RolloutPlanDoubted, "switch", "deploy"), [Topic::Approval]);
+        assert_eq!(topic(EventKind::RolloutRehearsed, "switch", "deploy"), []);
+        assert_eq!(topic(EventKind::RolloutRehearsed, "stop", REHEARSE_ONLY), []);
     }
 
     #[test]

@@ -1,14 +1,12 @@
 //! Fits a rollout's bakes to its traffic, so that it waits only where waiting can teach something.
 //! A pipeline file that sets its own pace is followed as it is, unless the old release is down.
 
-use roaring::RoaringBitmap;
 use swell_analysis::Weight;
 use swell_pipeline_file::{Deploy, Inconclusive, Strategy};
 use swell_records::{
     failing_requests::LastMinute,
-    fleet::{Environment, ObservedTargets, chunk::chunk_numbers, members},
+    fleet::Environment,
     gate::Gate,
-    release::{Release, release_key},
     rollout::{
         Deployment, RolloutHead, Settings, Unsplit,
         plan::Plan,
@@ -19,10 +17,10 @@ use swell_records::{
 use swell_values::units::Millis;
 
 use super::{
+    outage::{fails_most, is_down},
     plan::{PlanInput, steps::set_steps},
     processes::is_baking,
 };
-use crate::workload::reported::Reported;
 
 /// The most targets of an environment whose bakes follow its traffic.
 const SMALL_TARGETS_MAX: u32 = 3;
@@ -30,10 +28,6 @@ const SMALL_TARGETS_MAX: u32 = 3;
 const BUSY_REQUESTS_MIN: u64 = 200;
 /// With fewer than this, a bake would mostly wait for the new release's first request.
 const QUIET_REQUESTS_MIN: u64 = 4;
-/// The fewest failed requests that can show an outage.
-pub(super) const OUTAGE_ERRORS_MIN: u64 = 5;
-/// The fewest restarts of a target's instances that show a crash loop.
-const CRASHES_MIN: u32 = 2;
 
 /// What the bakes of a deploy depend on, besides its plan.
 pub(super) struct Circumstances<'a> {
@@ -153,68 +147,6 @@ pub(super) fn may_end_early(rollout: &RolloutHead) -> bool {
     rollout.settings.ends_by_evidence
         && is_baking(rollout)
         && rollout.clearance.shortened_bake.is_none()
-}
-
-fn fails_most(recent: Option<LastMinute>) -> bool {
-    let rate = recent.map(|minute| minute.serving);
-    rate.is_some_and(|rate| rate.errors >= OUTAGE_ERRORS_MIN && rate.share() > 0.5)
-}
-
-/// Whether no instance of the stable release's HTTP services serves, or of any service if it has
-/// none of those. While most requests fail, an instance that keeps crashing does not count, because
-/// it only seems to serve between its crashes.
-fn is_down<T: ReadTables>(
-    tables: &T,
-    deployment: &Deployment,
-    recent: Option<LastMinute>,
-) -> Result<bool, TablesError> {
-    let Some(stable) = &deployment.stable else { return Ok(false) };
-    let Some(stable) = tables.get::<Release>(&release_key(stable))? else { return Ok(false) };
-    let mut members = members(tables, &deployment.environment)?;
-    let count = members.len();
-    if fails_most(recent) {
-        members -= crashing(tables, deployment, &members)?;
-    }
-    // Missing reports of instances are no evidence of an outage.
-    if count > 0 && count_serving(tables, deployment, &members)? == count {
-        return Ok(false);
-    }
-    let reported = Reported::of(tables, &deployment.id(), &members)?;
-
-    let services = &stable.file.service;
-    let has_http = services.values().any(|service| service.speaks_http());
-    let mut facing_users = services.iter().filter(|(_, service)| service.speaks_http() == has_http);
-    Ok(!services.is_empty()
-        && facing_users.all(|(name, _)| reported.service(name).serving.is_empty()))
-}
-
-/// How many of `targets` report that all of their services serve.
-fn count_serving<T: ReadTables>(
-    tables: &T,
-    deployment: &Deployment,
-    targets: &RoaringBitmap,
-) -> Result<u64, TablesError> {
-    let mut count = 0;
-    for chunk in chunk_numbers(targets) {
-        let observed = ObservedTargets::load(tables, chunk, &deployment.id())?;
-        count += observed.serving.bitmap(chunk).intersection_len(targets);
-    }
-    Ok(count)
-}
-
-/// The `targets` whose instances have been restarted again and again.
-pub(super) fn crashing<T: ReadTables>(
-    tables: &T,
-    deployment: &Deployment,
-    targets: &RoaringBitmap,
-) -> Result<RoaringBitmap, TablesError> {
-    let mut crashing = RoaringBitmap::new();
-    for chunk in chunk_numbers(targets) {
-        let restarts = ObservedTargets::load(tables, chunk, &deployment.id())?.restarts;
-        let repeated = restarts.iter().filter(|(_, restarts)| **restarts >= CRASHES_MIN);
-        crashing.extend(repeated.map(|(target, _)| *target));
-    }
-    Ok(crashing)
 }
 
 /// Keeps only the last bake of each wave whose index `bakes`. The release gets users only in a

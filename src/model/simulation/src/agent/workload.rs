@@ -16,6 +16,7 @@ use swell_records::fleet::{
         TargetFailure,
     },
 };
+use swell_records::rollout::switch::{SwitchStage, SwitchStep};
 use swell_rules::testing::info;
 use swell_values::ids::{DeploymentId, PortName, ReleaseId, ServiceName};
 use swell_wire::desired::{DesiredRelease, DesiredService};
@@ -203,6 +204,8 @@ impl Workload {
 
         let is_same = self.desired.as_deref().map(counts) == desired.map(counts);
         if self.desired.as_deref() != desired {
+            self.is_unsaid |= desired.is_some_and(|it| it.switch.is_some())
+                || self.desired.as_ref().is_some_and(|it| it.switch.is_some());
             self.desired = desired.cloned().map(Rc::new);
         }
         if !is_same || is_new_attempt {
@@ -631,7 +634,19 @@ impl Workload {
             serving: self.is_serving(),
             instances: self.instances.iter().map(|one| one.observed(deployment)).collect(),
             failure: self.progress.is_failing().then_some(failure),
+            switch: self.completed_step(),
         }
+    }
+
+    /// The stage of a switch, once the instances that it stops are gone.
+    fn completed_step(&self) -> Option<SwitchStep> {
+        let step = self.desired.as_ref()?.switch.as_ref()?.step;
+        let may_run = |instance: &Instance| match step.stage {
+            SwitchStage::Fetch => true,
+            SwitchStage::StopWorkers => instance.port.is_some(),
+            SwitchStage::Hold => false,
+        };
+        self.instances.iter().all(may_run).then_some(step)
     }
 
     /// The report for the message `sequence`. `None` if the last one is still true.

@@ -10,11 +10,7 @@ use swell_records::{
     },
     rollout::Deployment,
 };
-use swell_values::{
-    digest::Digest,
-    principal::{Principal, Role},
-    units::Millis,
-};
+use swell_values::{digest::Digest, units::Millis};
 
 use super::{History, Step};
 
@@ -58,17 +54,7 @@ impl History {
     fn work_on_job(&mut self, agent: usize, volume: &Volume, job: &Job) -> Step {
         let report = self.carry_out(agent, volume, job)?;
         let action = DataAction::Report { volume: volume.volume_key(), job: job.number, report };
-        if self.faults && self.random.chance(10) {
-            self.note("agent restarted");
-            self.agents[agent].restart();
-        } else if self.faults && self.random.chance(10) {
-            let mut late = self.command(action);
-            late.principal = Principal::new(Role::Agent, self.agents[agent].name.as_str());
-            self.in_flight.push(late);
-        } else {
-            self.agent_says(agent, action)?;
-        }
-        Ok(())
+        self.agent_reports(agent, action)
     }
 
     /// Invariant 24: data is saved for a transfer, and replaced, only while nothing uses it.
@@ -157,7 +143,7 @@ impl History {
         let Some(record) = self.random.pick(&volumes) else { return Ok(()) };
         let volume = record.volume_key();
         let snapshot = self.random.pick(&record.snapshots).map_or(0, |snapshot| snapshot.number);
-        match self.random.below(20) {
+        match self.random.below(24) {
             0..=4 => {
                 let to = self.draw_target();
                 self.attempt("data move begun", DataAction::Move { volume, to, why: None })
@@ -175,10 +161,11 @@ impl History {
                 .person(DataAction::Remove { volume, snapshot: Some(snapshot), why: None })
                 .map(drop),
             15 => self.lead(DataAction::RecordDamage { volume, snapshot, why: "rot".to_owned() }),
-            16 => {
+            16 | 20 | 21 => {
                 self.lead(DataAction::RecordCopy { volume, snapshot, until: Some(self.world.now) })
             }
             17 => self.person(DataAction::Adopt(Box::new(record.clone()))).map(drop),
+            22 | 23 => self.open_data(record),
             _ => self.change_destination(),
         }
     }

@@ -44,6 +44,7 @@ impl History {
             self.work(agent)?;
             self.run_tasks(agent)?;
             self.run_jobs(agent)?;
+            self.run_clones(agent)?;
             self.hand_over(agent);
         }
 

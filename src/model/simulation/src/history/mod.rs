@@ -4,6 +4,7 @@
 mod builds;
 mod changes;
 mod clocks;
+mod clones;
 mod data;
 mod exercises;
 mod faults;
@@ -35,6 +36,7 @@ use std::{
 
 use swell_records::{
     change::Change,
+    clone::CloneKey,
     command::{Action, Command},
     event::EventKind,
     rollout::{Rollout, WaitReason},
@@ -146,6 +148,10 @@ pub struct History {
     migrations_are_idempotent: bool,
     /// Whether every job of an agent fails, although the faults have stopped.
     snapshots_fail: bool,
+    /// Whether migrations break the old release, although the faults have stopped.
+    migrations_break: bool,
+    /// The clones whose agents never report.
+    hung_clones: BTreeSet<CloneKey>,
 }
 
 impl History {
@@ -178,6 +184,7 @@ impl History {
             self.step()?;
         }
         self.settle()?;
+        self.outwait_clones()?;
         self.exercise()?;
         self.check_all()
     }
@@ -214,6 +221,7 @@ impl History {
             Feature::Data | Feature::Accessory if self.random.chance(50) => self.manage_data(),
             Feature::Data => self.move_data(),
             Feature::Accessory => self.change_accessory(),
+            Feature::Migrations if self.random.chance(50) => self.deploy_migration(),
             Feature::Migrations => self.resolve_task(),
             Feature::Jobs => self.request_task(),
             Feature::Secrets => self.change_secret(),
@@ -373,6 +381,21 @@ impl History {
         let mut command = self.command(action);
         command.principal = Principal::new(Role::Agent, self.agents[agent].name.as_str());
         self.propose(command)
+    }
+
+    /// Sends an agent's report on its work, unless the agent restarts first. It may arrive late.
+    fn agent_reports(&mut self, agent: usize, action: impl Into<Action>) -> Step {
+        if self.faults && self.random.chance(10) {
+            self.note("agent restarted");
+            self.agents[agent].restart();
+        } else if self.faults && self.random.chance(10) {
+            let mut late = self.command(action);
+            late.principal = Principal::new(Role::Agent, self.agents[agent].name.as_str());
+            self.in_flight.push(late);
+        } else {
+            self.agent_says(agent, action)?;
+        }
+        Ok(())
     }
 
     /// The time by the leader's wall clock.

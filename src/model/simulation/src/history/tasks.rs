@@ -139,6 +139,7 @@ impl History {
         attempts.starting.remove(&(run.id, run.attempt));
         attempts.shims.insert((run.id, run.attempt), None);
         self.note(if run.is_migration() { "migration run" } else { "job run" });
+        self.nothing_meets_migration(run)?;
         self.ledger.task_launched(&self.world.tables, run)
     }
 

@@ -14,7 +14,7 @@ use swell_records::{
             InstanceObserved, InstanceState, Observation, Progress, Report, observation_key,
         },
     },
-    rollout::Deployment,
+    rollout::{Deployment, Unsplit},
     tables::{ReadTables, Table},
 };
 use swell_rules::{context::Applied, workload::assignment::DesiredReader};
@@ -34,6 +34,9 @@ use crate::{history::History, state};
 /// The events which say that targets have got another release.
 const ASSIGNMENTS: [EventKind; 2] =
     [EventKind::RolloutTargetsAssigned, EventKind::RolloutTargetsReverted];
+
+/// The events with which a switch enters its next stage, or ends.
+const SWITCHES: [EventKind; 2] = [EventKind::RolloutGateJudged, EventKind::RolloutHoldEnded];
 
 /// The events with which a recall may begin or end.
 const RECALLS: [EventKind; 6] = [
@@ -184,6 +187,9 @@ impl Checks {
                 Subject::Environment(_) | Subject::Domain(_) => affects_all = true,
                 _ if event.kind.is_rollout_transition() => affects_all = true,
                 _ if ASSIGNMENTS.contains(&event.kind) => affects_all = true,
+                Subject::Rollout(id) if SWITCHES.contains(&event.kind) => {
+                    affects_all |= history.rollout(*id).settings.unsplit == Some(Unsplit::Switch);
+                }
                 _ => affects_all |= moves_recall && RECALLS.contains(&event.kind),
             }
         }

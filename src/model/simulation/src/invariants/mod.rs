@@ -7,6 +7,7 @@
 
 mod availability;
 mod builds;
+mod clones;
 mod data;
 mod fleet;
 mod order;
@@ -179,6 +180,7 @@ impl Checks {
         self.services(history, command)?;
         self.outcomes(history, command)?;
         self.order(history, command)?;
+        self.clones(history, command)?;
         self.newest_snapshots(history, command)?;
         data::moves_lose_nothing(history, command, applied)?;
         if matches!(command.action, Action::Artifact(_)) {

@@ -13,7 +13,7 @@ use swell_records::{
     fleet::observation::AssignedBy,
     placement::{Binding, Placement},
     release::{Artifact, Release},
-    rollout::{Deployment, Healing, split::Beside},
+    rollout::{Deployment, Healing, split::Beside, switch::Switch},
 };
 use swell_values::{
     digest::Digest,
@@ -173,6 +173,9 @@ pub struct DesiredRelease {
     /// The last round of healing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healing: Option<Healing>,
+    /// The switch that is about to replace this release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<Box<Switch>>,
 }
 
 impl DesiredRelease {
@@ -217,8 +220,12 @@ impl DesiredRelease {
         release: &Release,
         artifact: &Artifact,
     ) -> Self {
+        Self::of_artifact(environment, &release.id, artifact)
+    }
+
+    fn of_artifact(environment: &EnvironmentName, id: &ReleaseId, artifact: &Artifact) -> Self {
         Self {
-            release: release.id.clone(),
+            release: id.clone(),
             environment: environment.clone(),
             artifact: artifact.digest,
             artifact_size: artifact.size,
@@ -227,6 +234,7 @@ impl DesiredRelease {
             services: BTreeMap::new(),
             beside: None,
             healing: None,
+            switch: None,
         }
     }
 
@@ -242,12 +250,39 @@ impl DesiredRelease {
     }
 
     /// Adds the fields that depend on `deployment`.
-    pub fn as_in(self, deployment: &Deployment) -> Self {
+    pub fn as_in(mut self, deployment: &Deployment) -> Self {
+        let switch = self.switch_in(deployment).cloned().map(Box::new);
+        if let Some(switch) = &switch {
+            self.services.retain(|_, service| !switch.step.stage.stops(&service.settings));
+        }
         Self {
             beside: deployment.beside(&self.release),
             healing: deployment.healing.clone(),
+            switch,
             ..self
         }
+    }
+
+    /// Whether the fields that [`Self::as_in`] adds are still those of `deployment`.
+    pub fn is_as_in(&self, deployment: &Deployment) -> bool {
+        self.beside == deployment.beside(&self.release)
+            && self.healing == deployment.healing
+            && self.switch.as_deref() == self.switch_in(deployment)
+    }
+
+    fn switch_in<'d>(&self, deployment: &'d Deployment) -> Option<&'d Switch> {
+        deployment.switch.as_deref().filter(|switch| switch.release != self.release)
+    }
+
+    /// The files and images of the release that a switch is about to start. It cannot be run.
+    pub fn upcoming(&self) -> Option<Self> {
+        let Switch { release, artifact, images, .. } = self.switch.as_deref()?;
+        let with_image = |(name, image): &(ServiceName, Image)| {
+            let settings = Service { pinned: Some(image.clone().into()), ..Service::default() };
+            (name.clone(), DesiredService::new(settings, BTreeMap::new()))
+        };
+        let services = images.iter().map(with_image).collect();
+        Some(Self { services, ..Self::of_artifact(&self.environment, release, artifact) })
     }
 
     /// The release with only the services that `placement` puts on `target`, each with its count

@@ -56,6 +56,7 @@ fn target(sizes: &[usize]) -> DesiredTarget {
             services: [(name("web"), DesiredService::new(settings, ports))].into(),
             beside: None,
             healing: None,
+            switch: None,
         };
         deployments.insert(id, release);
     }
@@ -196,6 +197,7 @@ fn report_beyond_a_frame_loses_repeated_warnings_before_any_instance() {
         serving: true,
         instances: vec![instance; 4096],
         failure: None,
+        switch: None,
     });
     assert_eq!(report.instances.len(), 4096);
     assert_eq!(report.warnings().count(), 2);

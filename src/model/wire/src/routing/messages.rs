@@ -1,12 +1,12 @@
 //! The messages between gateways and servers, which are sent as MessagePack frames over a
 //! WebSocket.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 use swell_records::domain::Frontend;
 use swell_values::{
-    ids::GatewayId,
+    ids::{DeploymentId, GatewayId},
     service::ServedServices,
     units::{Millis, Timestamp},
 };
@@ -16,7 +16,9 @@ use super::{
     traffic::{RecentTraffic, TrialReport},
     update::RouteUpdate,
 };
-use crate::{desired::StateVersion, history::TrafficPeriod, protocol::Refusal};
+use crate::{
+    clone::RecordedRequest, desired::StateVersion, history::TrafficPeriod, protocol::Refusal,
+};
 
 /// Identity of a gateway, with the hash of its routes, so that only differences are sent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +89,8 @@ pub enum GatewayToServer {
     /// The gateway's certificate file that expires first. Sent every
     /// [`RECENT_EVERY`](super::traffic::RECENT_EVERY) while one expires soon.
     Expiring(ExpiringFile),
+    /// The answer to [`ServerToGateway::ReadRecorded`].
+    Recorded { deployment: DeploymentId, requests: Vec<RecordedRequest> },
     /// The gateway is alive.
     Heartbeat,
 }
@@ -101,6 +105,12 @@ pub enum ServerToGateway {
     RoutesWanted,
     /// Asks for the periods that no server has received yet. Sent with each heartbeat.
     ReadTraffic,
+    /// The deployments whose requests the gateway records while this session lasts. It drops the
+    /// records of all others. Sent once in each session and when they change, but never to a
+    /// gateway that awaits its upgrade.
+    Record(BTreeSet<DeploymentId>),
+    /// Asks for the recorded requests of one of those deployments.
+    ReadRecorded(DeploymentId),
     /// The server is alive.
     Heartbeat,
     /// The server refuses this gateway. Retrying will not help until something is changed.

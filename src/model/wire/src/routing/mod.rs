@@ -2,6 +2,7 @@
 
 pub mod measurement;
 pub mod messages;
+pub mod recording;
 pub mod table;
 pub mod traffic;
 pub mod update;

@@ -50,6 +50,9 @@ pub struct TaskSpec {
     /// so the agent must not take it from the variable, which a pipeline can set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checked: Option<std::net::SocketAddr>,
+    /// The clone in which the command runs. It must then never see the real data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clone: Option<swell_records::clone::CloneKey>,
 }
 
 /// The variable that tells a rollout's task where an instance of the new release listens.

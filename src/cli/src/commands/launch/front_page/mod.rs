@@ -39,8 +39,6 @@ pub struct FrontPages<'a> {
     pub context: &'a Context,
     pub place: &'a Place,
     pub file: &'a PipelineFile,
-    /// The service that this launch has published, and that an earlier release had internal.
-    pub published: Option<&'a str>,
     pub addresses: &'a AddressesView,
     /// Whether the user accepts a debug mode.
     pub allows_debug: bool,
@@ -131,13 +129,6 @@ impl FrontPages<'_> {
             return Ok(None);
         };
         let seen = visit_patiently(&visitor, url).await;
-        if self.published == Some(name) && seen.as_ref().is_err_and(Fault::is_unrouted) {
-            self.context.output.warn(format!(
-                "{url} was not checked: {name} stays internal until its previous release has \
-                 stopped, which takes 10 minutes unless swell.toml sets `keep_warm`"
-            ));
-            return Ok(None);
-        }
         if !self.allows_debug && shows_debug_page(&visitor, url).await {
             let detail = format!(
                 "{name} is deployed and public, but runs in a debug mode: {url} shows visitors an \

@@ -61,13 +61,6 @@ pub enum Fault {
     MissingAssets(Vec<String>),
 }
 
-impl Fault {
-    /// Whether the gateway has no public service for the address.
-    pub fn is_unrouted(&self) -> bool {
-        matches!(self, Self::NotReached(why) if why.starts_with(UNROUTED))
-    }
-}
-
 /// What users get at an address that works.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Seen {

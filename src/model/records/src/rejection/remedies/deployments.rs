@@ -5,6 +5,7 @@ use swell_values::{ids::DeploymentId, subject::Subject};
 use super::{deploy, past_quarantine, remedies};
 use crate::{
     accessory::AccessoryRejection,
+    clone::CloneRejection,
     data::DataRejection,
     placement::{MovedData, PlacementRejection, StillRuns},
     protection::ProtectionRejection,
@@ -140,6 +141,17 @@ pub(super) fn placement(rejection: &PlacementRejection) -> Vec<Remedy> {
         DataAtRisk(file) => {
             remedies![Repeat::AllowDataLoss(file.target.clone()), Step::DeclareData]
         }
+    }
+}
+
+pub(super) fn clone(rejection: &CloneRejection) -> Vec<Remedy> {
+    match rejection {
+        CloneRejection::NotWorker => remedies![Look::Overview],
+        CloneRejection::TooMany(_) => remedies![Listing::Tasks],
+        CloneRejection::Failed { rollout, deployment, release } => remedies![
+            Look::Why(Subject::Rollout(*rollout)),
+            Remedy::DeployUnrehearsed { deployment: deployment.clone(), release: release.clone() },
+        ],
     }
 }
 

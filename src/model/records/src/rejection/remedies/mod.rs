@@ -37,6 +37,7 @@ impl Rejection {
             Self::Task(rejection) => deployments::task(rejection),
             Self::Placement(rejection) => deployments::placement(rejection),
             Self::Data(rejection) => deployments::data(rejection),
+            Self::Clone(rejection) => deployments::clone(rejection),
             Self::Accessory(rejection) => deployments::accessory(rejection),
             Self::Protection(rejection) => deployments::protection(rejection),
             Self::Identity(rejection) => access::identity(rejection),

@@ -178,6 +178,7 @@ fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
         serving: true,
         instances,
         failure: None,
+        switch: None,
     };
 
     world.ok(world.reports(vec![(0, recovered)]));
@@ -345,6 +346,7 @@ fn target_that_recovers_before_the_rollback_changes_it_is_no_longer_free() {
         serving: true,
         instances,
         failure: None,
+        switch: None,
     };
 
     world.ok(world.reports(vec![(0, Report { assigned_by: None, ..late.clone() })]));
@@ -451,6 +453,7 @@ fn target_that_was_going_back_recovers_under_the_next_rollback() {
         serving: true,
         instances,
         failure: None,
+        switch: None,
     };
     world.ok(world.reports(vec![(0, report)]));
     assert_eq!(world.rollout(back).sets.disturbed, set([2]));
@@ -500,6 +503,7 @@ fn report_from_before_a_step_does_not_answer_it() {
         serving: true,
         instances,
         failure: None,
+        switch: None,
     };
 
     let late = world.reports(vec![

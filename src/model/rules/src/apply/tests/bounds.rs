@@ -148,6 +148,7 @@ fn batch_holds_at_most_ten_thousand_reports() {
         serving: false,
         instances,
         failure: None,
+        switch: None,
     };
 
     let batch = |count| {

@@ -580,6 +580,7 @@ fn report_longer_than_any_agent_sends_is_cut() {
         serving: false,
         instances: vec![instance; 10_000],
         failure: Some(failure),
+        switch: None,
     };
 
     let action = world.reports(vec![(0, report)]);

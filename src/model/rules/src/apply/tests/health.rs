@@ -60,6 +60,7 @@ fn crashed(release: &ReleaseId, restarts: u32, progress: Progress) -> Report {
         serving,
         instances: vec![instance],
         failure,
+        switch: None,
     }
 }
 

@@ -24,8 +24,14 @@ use crate::{
     testing::{FILE, World},
 };
 
-const SCRIPT: DeployOptions =
-    DeployOptions { skips_bakes: false, lifts_hold: false, consent: None, keeps_secrets: false };
+const SCRIPT: DeployOptions = DeployOptions {
+    skips_bakes: false,
+    lifts_hold: false,
+    consent: None,
+    keeps_secrets: false,
+    skips_rehearsal: false,
+    only_rehearses: false,
+};
 const PERSON: DeployOptions = DeployOptions { lifts_hold: true, ..SCRIPT };
 const NOW: DeployOptions = DeployOptions { skips_bakes: true, ..SCRIPT };
 

@@ -54,6 +54,7 @@ fn serve(world: &mut World, target: u32, release: &ReleaseId, environment: &str)
         serving: true,
         instances: vec![instance],
         failure: None,
+        switch: None,
     };
     let action = world.reports(vec![(target, report)]);
     world.ok(action);

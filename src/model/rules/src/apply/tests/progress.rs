@@ -46,6 +46,7 @@ fn fail(world: &mut World, target: u32, reason: &str) {
         serving: false,
         instances: Vec::new(),
         failure: Some(failure),
+        switch: None,
     };
     let action = world.reports(vec![(target, report)]);
     world.ok(action);

@@ -426,6 +426,7 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
             serving: true,
             instances,
             failure: None,
+            switch: None,
         };
         let action = world.reports(vec![(target, report)]);
         world.ok(action);

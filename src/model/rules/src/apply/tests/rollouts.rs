@@ -560,6 +560,7 @@ fn batch_of_reports_is_one_event_per_rollout() {
         serving: true,
         instances: Vec::new(),
         failure: None,
+        switch: None,
     };
 
     let reports: Vec<_> = (0..5000).map(|number| (number % 20, report.clone())).collect();
@@ -594,6 +595,7 @@ fn report_that_is_not_newer_for_its_agent_changes_nothing() {
         serving: true,
         instances: Vec::new(),
         failure: None,
+        switch: None,
     };
 
     let by = |agent: &str, incarnation, sequence, progress| {

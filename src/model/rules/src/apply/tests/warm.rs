@@ -61,6 +61,7 @@ pub(super) fn report_old(deploy: &mut SecondDeploy, target: u32, state: Instance
             instance(&deploy.new, 20_001, InstanceState::Serving),
         ],
         failure: None,
+        switch: None,
     };
     deploy.world.ok(deploy.world.reports(vec![(target, report)]));
 }

@@ -1,6 +1,7 @@
 //! The permissions that commands on deployments, and on their rollouts, tasks and domains, need.
 
 use swell_records::{
+    clone::CloneAction,
     data::{DataAction, Volume},
     domain::{CertificateChoice, Domain, DomainAction, NewDomain, Site},
     fleet::{Environment, EnvironmentAction},
@@ -84,7 +85,7 @@ impl<T: ReadTables> Proposer<'_, T> {
     pub(super) fn rollout(&self, action: &RolloutAction) -> Checked {
         if let RolloutAction::Create { environment, release, options, .. }
         | RolloutAction::Reconfigure { environment, release, options, .. } = action
-            && options.skips_bakes
+            && (options.skips_bakes || options.skips_rehearsal)
         {
             self.may_in(Permission::SkipGate, environment, &release.pipeline)?;
         }
@@ -113,6 +114,8 @@ impl<T: ReadTables> Proposer<'_, T> {
             RolloutAction::Start { .. }
             | RolloutAction::StartAccessories { .. }
             | RolloutAction::TakeSnapshots { .. }
+            | RolloutAction::Rehearse { .. }
+            | RolloutAction::EndHold { .. }
             | RolloutAction::Reject { .. }
             | RolloutAction::AssignTargets { .. }
             | RolloutAction::RecordElapsed { .. }
@@ -258,6 +261,18 @@ impl<T: ReadTables> Proposer<'_, T> {
         // Whoever has the name now did not write the data of a removed pipeline.
         let volume = action.volume().map_or(Ok(None), |key| Volume::load(self.tables, key))?;
         if volume.is_some_and(|volume| volume.is_orphaned) { self.administers() } else { Ok(()) }
+    }
+
+    pub(super) fn clones(&self, action: &CloneAction) -> Checked {
+        match action {
+            CloneAction::Advance { .. } => self.administers(),
+            CloneAction::Report { .. } => self.reports(),
+            CloneAction::Open(request) => {
+                let id = &request.volume.deployment;
+                self.may_in(Permission::ManageData, &id.environment, &id.pipeline)?;
+                self.may_in(Permission::RunCommand, &id.environment, &id.pipeline)
+            }
+        }
     }
 
     pub(super) fn domain(&self, action: &DomainAction) -> Checked {

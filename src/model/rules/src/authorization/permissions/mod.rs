@@ -62,6 +62,7 @@ pub fn check<T: ReadTables>(
         Action::Protection(action) => proposer.protection(action),
         Action::Placement(action) => proposer.placement(action),
         Action::Data(action) => proposer.data(action),
+        Action::Clone(action) => proposer.clones(action),
         Action::Domain(action) => proposer.domain(action),
         Action::AllowDataLoss(action) => check(tables, principal, action),
         Action::Flag(flag) => {

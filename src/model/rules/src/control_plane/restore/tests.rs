@@ -99,6 +99,7 @@ fn survey(world: &mut World, target: u32, id: &DeploymentId, release: &str, file
         serving: true,
         instances,
         failure: None,
+        switch: None,
     };
     world.ok(world.reports(vec![(target, report)]));
     world.connect(1, &(0..=target).collect());

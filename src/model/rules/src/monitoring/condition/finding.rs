@@ -137,6 +137,11 @@ pub enum DataProblem {
         snapshot: u64,
         why: String,
     },
+    /// The backup of this snapshot did not start in a clone. The reason may quote a service's
+    /// output, which is not for everybody who sees conditions.
+    TestFailed {
+        snapshot: u64,
+    },
     Failed(Failure),
     Overdue {
         newest: Option<Timestamp>,

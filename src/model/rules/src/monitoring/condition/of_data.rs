@@ -1,6 +1,7 @@
 //! Finds the conditions of volumes: whatever would cost data if a machine were lost now.
 
 use swell_records::{
+    clone::TestOutcome,
     condition::ConditionKind,
     data::{Destination, Failure, FailureKind, Volume, VolumeName},
     remedy::{DataRemedy, Remedy, Step},
@@ -25,6 +26,7 @@ pub(super) fn find<T: ReadTables>(tables: &T, now: Timestamp) -> Result<Vec<Find
         }
         let mut problems = Vec::from_iter(damage(&volume));
         if volume.is_in_use && !volume.is_exempt {
+            problems.extend(failed_test(&volume));
             problems.extend(missed_snapshot(tables, &volume, now)?);
             problems.extend(volume.wal_failure.clone().map(DataProblem::WalBroken));
             problems.extend(missing_copy(&volume, destination.as_ref(), now));
@@ -48,6 +50,12 @@ fn damage(volume: &Volume) -> Option<DataProblem> {
     let mut snapshots = volume.snapshots.iter().rev();
     snapshots
         .find_map(|it| Some(DataProblem::Damaged { snapshot: it.number, why: it.damage.clone()? }))
+}
+
+fn failed_test(volume: &Volume) -> Option<DataProblem> {
+    let test = volume.test.as_ref()?;
+    let has_failed = matches!(test.outcome, TestOutcome::Failed(_));
+    has_failed.then_some(DataProblem::TestFailed { snapshot: test.snapshot })
 }
 
 fn missed_snapshot<T: ReadTables>(
@@ -90,6 +98,11 @@ fn finding(volume: &Volume, name: VolumeName, problem: DataProblem) -> Finding {
         DataProblem::Damaged { snapshot: number, .. } => {
             let remove = DataRemedy::RemoveSnapshot { volume: name.clone(), snapshot: *number };
             (ConditionKind::DataDamaged, vec![remove.into()])
+        }
+        // The backup of a snapshot that a person asks for is tested at once.
+        DataProblem::TestFailed { .. } => {
+            let show = DataRemedy::Show(name.clone()).into();
+            (ConditionKind::DataTestFailed, vec![snapshot(), show])
         }
         DataProblem::Failed(failure) => {
             (ConditionKind::DataSnapshotFailed, for_failure(volume, &name, failure))

@@ -47,6 +47,15 @@ pub enum Cause {
         reason: String,
         is_reversible: bool,
     },
+    /// The switch of this rollout takes longer than gateways can hold requests.
+    Switching(RolloutId),
+    /// `release` fails after a switch, so the release before it may not survive the data either.
+    /// `snapshots` were taken before the migration.
+    SwitchFailed {
+        rollout: RolloutId,
+        release: ReleaseId,
+        snapshots: Vec<(VolumeName, u64)>,
+    },
     /// The migration of this rollout is still running.
     MigrationRunning {
         rollout: RolloutId,
@@ -183,13 +192,14 @@ impl Cause {
         match self {
             // A comparison shows what differs between two releases, whatever else is broken.
             Self::MigrationBrokeOld { .. } | Self::OldIsWorse { .. } | Self::SlowStart { .. } => 0,
+            Self::Switching(_) => 0,
             Self::Accessory { trouble: AccessoryTrouble::Snapshot, .. } => 8,
             // A restart that is over explains less than a machine that is still away.
             Self::Accessory { trouble: AccessoryTrouble::Restarted, .. } | Self::Reboot => 3,
             Self::Transfer | Self::Accessory { .. } | Self::MigrationRunning { .. } => 1,
             Self::TargetsAway(_) | Self::TargetStalls(_) | Self::CalleeFails(_) => 2,
             Self::MigrationBrokeBoth { .. } | Self::DataChanged { .. } => 4,
-            Self::Outdated(_) | Self::Flag(_) => 4,
+            Self::SwitchFailed { .. } | Self::Outdated(_) | Self::Flag(_) => 4,
             Self::WithdrawalRunning { .. } | Self::RollbackRunning(_) | Self::MemoryKill(_) => 5,
             Self::TargetFails(_) | Self::RollbackMadeWorse(_) | Self::OutageElsewhere(_) => 6,
             Self::Release { .. } | Self::OldReleaseFails { .. } | Self::BothReleasesFail => 7,

@@ -9,12 +9,14 @@
 //! - `cause`: the causes, with their evidence
 //! - `of_outages`: machines, accessories, callees and a running migration
 //! - `of_releases`: rollouts, settings and the release
+//! - `of_switches`: a deploy that stops the old release before its migration
 //! - `of_watch`: what the watch over a rollout has found
 //! - `of_warnings`: memory kills, scheduled jobs and the use of routes, which may harm no request
 
 mod cause;
 mod of_outages;
 mod of_releases;
+mod of_switches;
 mod of_warnings;
 mod of_watch;
 #[cfg(test)]
@@ -34,7 +36,7 @@ use swell_records::{
 use swell_values::units::{Millis, Timestamp};
 
 pub use self::cause::{AccessoryTrouble, Cause, Suspicion, WayBack};
-pub(super) use self::of_releases::is_replacing;
+pub(super) use self::{of_releases::is_replacing, of_switches::has_switched};
 use super::health::DeploymentHealth;
 
 /// The causes of what is wrong with a deployment.
@@ -55,11 +57,13 @@ impl Diagnosis {
     ) -> Result<Self, TablesError> {
         let case = Case::new(tables, deployment, health)?;
         let mut causes = Vec::from_iter(of_releases::slow_start(&case)?);
+        causes.extend(of_switches::paused(&case)?);
         causes.extend(of_watch::cause(&case)?);
         if health.has_failures() {
             add_causes_of_failures(&case, &mut causes)?;
         }
         causes.sort_by_key(Cause::rank);
+        causes.dedup();
 
         // A target that is away is worth naming, even if it explains no failure.
         if let Some(away) = of_outages::targets_away(&case)?.filter(|it| !causes.contains(it)) {

@@ -13,7 +13,7 @@ use swell_records::{
 };
 use swell_values::{ids::TargetName, units::Millis};
 
-use super::{AccessoryTrouble, Case, Cause};
+use super::{AccessoryTrouble, Case, Cause, of_switches};
 use crate::{
     monitoring::health::DeploymentHealth, network::service_names::callees, rollout::migration,
 };
@@ -48,7 +48,11 @@ pub(super) fn lasting<T: ReadTables>(case: &Case<'_, T>) -> Result<Vec<Cause>, T
     if gets_requests_in_vain(case)? {
         found.extend(targets_away(case)?);
     }
-    found.extend(running_migration(case)?);
+    // During a switch, requests fail because nothing runs, and not because of the migration.
+    match of_switches::holding(case) {
+        Some(switch) => found.push(switch),
+        None => found.extend(running_migration(case)?),
+    }
     for callee in called(case)? {
         let health = DeploymentHealth::as_shown(case.tables, &callee)?;
         if health.failing.is_some() || health.state() == HealthState::Down {

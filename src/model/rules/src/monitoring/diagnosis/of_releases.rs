@@ -16,7 +16,7 @@ use swell_records::{
 };
 use swell_values::{ids::ReleaseId, units::Millis};
 
-use super::{Case, Cause, Suspicion, WayBack};
+use super::{Case, Cause, Suspicion, WayBack, of_switches};
 use crate::rollout::{migration, way_back::way_back};
 
 /// Requests that begin to fail within this time after a deploy are evidence against its release.
@@ -173,6 +173,9 @@ pub(super) fn against<T: ReadTables>(
     release: &ReleaseId,
     suspicion: Suspicion,
 ) -> Result<Cause, TablesError> {
+    if let Some(cause) = of_switches::against(case, release)? {
+        return Ok(cause);
+    }
     let way_back = match way_back(case.tables, case.deployment)? {
         Some(goal) => irreversible_since(case.tables, case.deployment, &goal)?
             .map_or(WayBack::Open, WayBack::Irreversible),

@@ -1,7 +1,7 @@
 //! Takes the findings of the watch over a rollout. No other part of the diagnosis reads the watch.
 
 use swell_records::{
-    data::{Volume, VolumeName},
+    data::VolumeName,
     rollout::{
         RolloutHead,
         finding::{Finding, FindingKind, Obstacle},
@@ -10,8 +10,8 @@ use swell_records::{
     tables::{ReadTables, TablesError, key},
 };
 
-use super::{Case, Cause, Suspicion, of_releases::against};
-use crate::rollout::migration::{self, snapshots_before};
+use super::{Case, Cause, Suspicion, of_releases::against, of_switches::named_snapshots};
+use crate::rollout::migration;
 
 /// What the watch is doing, and what it has found about failures that go on.
 pub(super) fn cause<T: ReadTables>(case: &Case<'_, T>) -> Result<Option<Cause>, TablesError> {
@@ -85,11 +85,5 @@ fn snapshots<T: ReadTables>(
     let Some(rollout) = case.tables.get::<RolloutHead>(&key(watch.rollout.0))? else {
         return Ok(Vec::new());
     };
-    let mut named = Vec::new();
-    for (volume, number) in snapshots_before(case.tables, &rollout)? {
-        if let Some(volume) = Volume::load(case.tables, &volume)? {
-            named.push((volume.name(case.tables)?, number));
-        }
-    }
-    Ok(named)
+    named_snapshots(case.tables, &rollout)
 }

@@ -82,6 +82,20 @@ fn as_given(remedy: Remedy) -> Option<Action> {
                 ApplyAccessory { deployment, accessory, release, force, consent, why: None };
             RolloutAction::ApplyAccessory(Box::new(apply)).into()
         }
+        Remedy::DeployUnrehearsed { deployment, release } => RolloutAction::Create {
+            environment: deployment.environment,
+            release,
+            purpose: Purpose::Deploy,
+            why,
+            if_plan: None,
+            force: false,
+            options: DeployOptions {
+                skips_rehearsal: true,
+                consent: Some(Consent::default()),
+                ..DeployOptions::default()
+            },
+        }
+        .into(),
         Remedy::Undeploy(DeploymentId { pipeline, environment }) => {
             EnvironmentAction::Undeploy { name: environment, pipeline, why: None }.into()
         }
@@ -132,6 +146,12 @@ fn as_given(remedy: Remedy) -> Option<Action> {
         }
         Remedy::SkipBakes(rollout) => {
             RolloutAction::SkipBakes { rollout, force: false, why }.into()
+        }
+        Remedy::SkipRehearsal(rollout) => {
+            RolloutAction::Promote { rollout, force: false, why }.into()
+        }
+        Remedy::AcceptPlan(rollout) => {
+            RolloutAction::Promote { rollout, force: false, why: None }.into()
         }
         Remedy::EndMaintenance(deployment) => DomainAction::EndMaintenance { deployment }.into(),
         Remedy::UndoFlag { deployment: DeploymentId { pipeline, environment }, flag } => {

@@ -113,9 +113,11 @@ fn for_broken_data<T: ReadTables>(
     health: &DeploymentHealth,
 ) -> Result<Vec<Remedy>, TablesError> {
     match Diagnosis::of(tables, deployment, health)?.causes.first() {
-        Some(cause @ (Cause::MigrationBrokeBoth { .. } | Cause::DataChanged { .. })) => {
-            running::for_change(tables, deployment, cause)
-        }
+        Some(
+            cause @ (Cause::MigrationBrokeBoth { .. }
+            | Cause::DataChanged { .. }
+            | Cause::SwitchFailed { .. }),
+        ) => running::for_change(tables, deployment, cause),
         _ => Ok(Vec::new()),
     }
 }
@@ -200,8 +202,9 @@ fn for_open_rollout<T: ReadTables>(tables: &T, id: RolloutId) -> Result<Vec<Reme
     let rollout = Rollout::with_head(tables, head)?;
     let seen = Conditions::from_state(tables, &rollout, rollout.elapsed)?;
     match next(tables, &rollout, &seen)?.waits_for {
+        // A rehearsal ends by itself. Only the rollout's own view offers to skip it.
+        None | Some(WaitReason::Blocked(BlockReason::Rehearsal)) => Ok(Vec::new()),
         Some(wait) => for_wait(tables, &rollout, &wait),
-        None => Ok(Vec::new()),
     }
 }
 

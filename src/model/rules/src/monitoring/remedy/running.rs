@@ -29,7 +29,7 @@ use super::targets::{
 };
 use crate::{
     monitoring::{
-        diagnosis::{Cause, is_replacing},
+        diagnosis::{Cause, has_switched, is_replacing},
         health::DeploymentHealth,
     },
     rollout::way_back::{is_accepted, way_back},
@@ -282,8 +282,6 @@ pub(super) fn for_change<T: ReadTables>(
     let id = deployment.id();
     let logs = Remedy::from(Look::Logs(id.clone()));
     let fix = Remedy::from(Step::PushFix);
-    // A restore or a fix would wait for the rollout.
-    let end_first = |id| (deployment.rollout == Some(id)).then_some(Remedy::Abort(id));
 
     Ok(match cause.clone() {
         // The watch has measured that, and has ended the quarantine.
@@ -307,12 +305,15 @@ pub(super) fn for_change<T: ReadTables>(
         Cause::MigrationBrokeBoth { rollout, snapshots, .. } => {
             let restore = |(volume, _)| DataRemedy::RestoreBefore { volume, rollout }.into();
             let restores = snapshots.into_iter().map(restore);
-            end_first(rollout).into_iter().chain(restores).chain([fix, logs]).collect()
+            let end = end_first(tables, deployment, rollout)?;
+            end.into_iter().chain(restores).chain([fix, logs]).collect()
         }
         // The data is not known to be harmed, so a restore comes last.
-        Cause::DataChanged { rollout, snapshots, .. } => {
+        Cause::DataChanged { rollout, snapshots, .. }
+        | Cause::SwitchFailed { rollout, snapshots, .. } => {
             let restore = |(volume, _)| DataRemedy::RestoreBefore { volume, rollout }.into();
-            let first = [logs].into_iter().chain(end_first(rollout)).chain([fix]);
+            let end = end_first(tables, deployment, rollout)?;
+            let first = [logs].into_iter().chain(end).chain([fix]);
             first.chain(snapshots.into_iter().map(restore)).collect()
         }
         Cause::JobFails { run, worked_on: Some(_), .. } => {
@@ -330,11 +331,28 @@ pub(super) fn for_change<T: ReadTables>(
         Cause::Reboot
         | Cause::TargetStalls(_)
         | Cause::Transfer
+        | Cause::Switching(_)
         | Cause::OutageEnded
         | Cause::Outdated(_)
         | Cause::RollbackRunning(_)
         | Cause::WithdrawalRunning { .. } => Vec::new(),
     })
+}
+
+/// What ends the rollout `id` if it is still running. A restore or a fix would wait for it.
+fn end_first<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+    id: RolloutId,
+) -> Result<Option<Remedy>, TablesError> {
+    if deployment.rollout != Some(id) {
+        return Ok(None);
+    }
+    let head: Option<RolloutHead> = tables.get(&key(id.0))?;
+    Ok(Some(match head {
+        Some(head) if has_switched(&head) => Remedy::Promote { rollout: id, force: true },
+        _ => Remedy::Abort(id),
+    }))
 }
 
 /// The rollout that is replacing instances in place, if it may be aborted.

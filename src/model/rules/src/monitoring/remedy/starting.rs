@@ -329,6 +329,7 @@ fn after_refusal<T: ReadTables>(
 ) -> Result<Option<Vec<Remedy>>, TablesError> {
     let Rejection::Accessory(refusal) = rejection else {
         let obstacles = match rejection {
+            Rejection::Clone(_) => return Ok(None),
             Rejection::Restore(_) => for_doubted_accessory(tables, deployment, release)?,
             _ => for_unplaced(tables, deployment, release)?,
         };

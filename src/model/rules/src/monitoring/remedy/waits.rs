@@ -1,9 +1,11 @@
 //! The remedies for what a rollout waits for, as far as they concern that rollout alone.
 
 use swell_records::{
-    remedy::{Remedy, Step},
+    remedy::{Remedy, Step, Wait},
     rollout::{BlockReason, Disturbance, Evidence, PauseReason, Rollout, Verdict, WaitReason},
 };
+
+use crate::monitoring::diagnosis::has_switched;
 
 /// Whether `wait` may only show that something else is broken, such as a database.
 pub(super) fn may_be_symptom(wait: &WaitReason) -> bool {
@@ -23,6 +25,18 @@ pub(super) fn may_be_symptom(wait: &WaitReason) -> bool {
 
 /// What ends `wait`. Empty if time does.
 pub(super) fn remedies(rollout: &Rollout, wait: &WaitReason) -> Vec<Remedy> {
+    let mut remedies = usual_remedies(rollout, wait);
+    let abort = Remedy::Abort(rollout.id);
+    // An abort would start the old release on data that it does not survive.
+    if has_switched(rollout) && remedies.contains(&abort) {
+        let force = Remedy::Promote { rollout: rollout.id, force: true };
+        remedies.retain(|remedy| *remedy != abort && *remedy != force);
+        remedies.push(force);
+    }
+    remedies
+}
+
+fn usual_remedies(rollout: &Rollout, wait: &WaitReason) -> Vec<Remedy> {
     let abort = Remedy::Abort(rollout.id);
     let force = Remedy::Promote { rollout: rollout.id, force: true };
     let reconnect = || Step::ReconnectTargets(rollout.environment.clone()).into();
@@ -45,6 +59,7 @@ pub(super) fn remedies(rollout: &Rollout, wait: &WaitReason) -> Vec<Remedy> {
         WaitReason::NextStep
         | WaitReason::Rollback(_)
         | WaitReason::Task { .. }
+        | WaitReason::Switch { .. }
         | WaitReason::Convergence { .. }
         | WaitReason::Stall { .. }
         | WaitReason::Withdrawal
@@ -69,6 +84,10 @@ fn for_block(rollout: &Rollout, reason: &BlockReason) -> Vec<Remedy> {
             vec![Remedy::Abort(id)]
         }
         BlockReason::Approval { .. } => vec![Remedy::Approve(id), Remedy::Abort(id)],
+        BlockReason::Rehearsal if !rollout.clearance.only_rehearses => {
+            vec![Wait::Nothing.into(), Remedy::SkipRehearsal(id)]
+        }
+        BlockReason::RehearsalDoubts => vec![Remedy::AcceptPlan(id), Remedy::Abort(id)],
         // These end by themselves, or have the remedies of what they wait for.
         _ => Vec::new(),
     }

@@ -165,6 +165,7 @@ fn turn_back<T: Tables>(
 
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     traffic::withdraw(context, &mut deployment, rollout);
+    crate::rollout::switch::end(&mut deployment, rollout);
     // A release that was deployed here before is not to blame. That applies to the release of a
     // rollback, and to the stable release when it is deployed again, also after a restore. An
     // accessory needs no quarantine, because nothing changes a running one automatically.

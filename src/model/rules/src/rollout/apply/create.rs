@@ -94,6 +94,7 @@ pub(crate) fn create<T: Tables>(
         // The approvers of that deploy have seen the accessory in its file.
         clearance = *context.rollout_head(deploy)?.clearance;
         clearance.rotated_secrets.clear();
+        clearance.rehearsal = None;
     }
     if let StartReason::Cleared(earlier) = request.reason {
         // These are the bytes that were approved.

@@ -29,6 +29,12 @@ impl EventReason for Evidence {
                     .data(DataKey::Failed, failed);
                 event.data(DataKey::DownBefore, down_before).data(DataKey::LeftOut, left_out);
             }
+            Evidence::Switch { ready, missing } => {
+                event
+                    .data(DataKey::Reason, "switch")
+                    .data(DataKey::Targets, ready)
+                    .data(DataKey::Failed, missing.count);
+            }
             Evidence::Baked { healthy, changed, duration } => {
                 event
                     .data(DataKey::Reason, "baked")
@@ -244,6 +250,8 @@ impl EventReason for BlockReason {
             BlockReason::Withdrawal { rollout } => {
                 event.data(DataKey::Reason, "withdrawal").data(DataKey::Rollout, rollout)
             }
+            BlockReason::Rehearsal => event.data(DataKey::Reason, "rehearsal"),
+            BlockReason::RehearsalDoubts => event.data(DataKey::Reason, "rehearsal-doubts"),
             BlockReason::Planning => event.data(DataKey::Reason, "planning"),
             BlockReason::Frozen(freeze) => {
                 event.data(DataKey::Reason, "frozen").data(DataKey::By, &freeze.by).why(&freeze.why)
@@ -324,6 +332,9 @@ impl EventReason for EndReason {
                     .data(DataKey::Reason, "preempted")
                     .data(DataKey::Rollout, by)
                     .why_given(why.as_ref());
+            }
+            EndReason::Rehearsed => {
+                event.data(DataKey::Reason, "rehearsed");
             }
             EndReason::NothingChanged => {
                 event.data(DataKey::Reason, "nothing-changed");

@@ -36,7 +36,8 @@ use crate::{
     authorization::policy::approvals_missing,
     context::Context,
     rollout::{
-        canary, regions::unhealthy_region, repeat::may_repeat, way_back::is_worse_than_staying,
+        canary, regions::unhealthy_region, repeat::may_repeat, switch,
+        way_back::is_worse_than_staying,
     },
     workload::{availability, port_leases, task},
 };
@@ -80,8 +81,10 @@ pub(crate) fn assign_targets<T: Tables>(
     let serving = ObservedSets::of(context.tables, &rollout.deployment_id(), targets)?.serving;
 
     // Targets that the preempted rollout touched are down because of that rollout, so they do not
-    // count as down before.
-    rollout.sets.down_before |= &(targets - &serving) - &rollout.touched();
+    // count as down before. Neither do those that a switch has stopped.
+    if !switch::is_switch(&rollout) {
+        rollout.sets.down_before |= &(targets - &serving) - &rollout.touched();
+    }
     rollout.sets.down_before -= &serving;
 
     let first_batch = !rollout.has_tried_release();
@@ -113,13 +116,28 @@ pub(crate) fn assign_targets<T: Tables>(
     save(context, rollout)
 }
 
+/// Lets the old release of a switch start again, while the rollout waits for its migration.
+pub(super) fn end_hold<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+) -> Result<Subject, RuleError> {
+    let rollout = open_head(context, id, RefusedStep::Judge)?;
+    let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    if rollout.gate != Gate::Before || !switch::end(&mut deployment, &rollout) {
+        return Err(illegal(&rollout, RefusedStep::JudgeAnotherGate));
+    }
+    context.put_deployment(&mut deployment)?;
+    named_event(context, &rollout, EventKind::RolloutHoldEnded);
+    save_head(context, rollout)
+}
+
 /// Repeats the first wave with another target, but without its migration.
 pub(super) fn replace_canary<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open(context, id, RefusedStep::AssignTargets)?;
-    if !rollout.state.is_forward() || rollout.paused.is_some() || rollout.gate == Gate::Before {
+    if !rollout.state.is_forward() || rollout.paused.is_some() || rollout.gate.is_preparation() {
         return Err(illegal(&rollout, RefusedStep::AssignTargets));
     }
     let members = members(context.tables, &rollout.environment)?;
@@ -212,6 +230,14 @@ fn judge<T: Tables>(
         check_passable(&rollout, &members, &lost_of(context.tables, &members)?, verdict)?;
     }
 
+    if verdict == Verdict::Pass && switch::stage_of(gate).is_some() {
+        let members = members(context.tables, &rollout.environment)?;
+        let reachable = &members - lost_of(context.tables, &members)?;
+        if !switch::missing(context.tables, &rollout, &reachable)?.is_empty() {
+            return Err(illegal(&rollout, RefusedStep::PassUnchecked));
+        }
+    }
+
     if let Some((_, run)) =
         rollout.tasks.iter().find(|(of, _)| *of == gate && verdict == Verdict::Pass)
         && context
@@ -298,7 +324,7 @@ fn act_on_verdict<T: Tables>(
             Some(EndReason::Verdict { wave, gate, evidence }),
         ),
         Verdict::Fail | Verdict::Suspect
-            if rollout.settings.irreversible && gate != Gate::Before =>
+            if rollout.settings.irreversible && !rollout.gate.is_preparation() =>
         {
             // This reason replaces the reason of an earlier pause, so that the checks stop.
             rollout.paused = None;
@@ -511,7 +537,7 @@ fn check_promotable<T: Tables>(
     if !rollout.state.is_forward() {
         return Err(illegal(rollout, RefusedStep::Promote));
     }
-    if rollout.gate == Gate::Before {
+    if rollout.gate.is_preparation() {
         return Err(TaskRejection::MigrationPending(rollout.id).into());
     }
 
@@ -618,6 +644,7 @@ fn begin_step<T: Tables>(
         return skip_bake(context, rollout, skipped);
     }
 
+    switch::begin_stage(context, &rollout)?;
     task::lifecycle::begin_step(context, &mut rollout)?;
     if rollout.settings.unsplit.is_none() {
         traffic::shift(context, &rollout)?;

@@ -14,6 +14,7 @@ mod interrupt;
 pub(crate) mod passwords;
 mod progress;
 pub(crate) mod reconfigure;
+mod rehearsal;
 pub(crate) mod restart;
 mod start;
 pub(crate) mod steps;
@@ -33,7 +34,9 @@ use swell_records::{
 use swell_values::{ids::DeploymentId, subject::Subject};
 
 use self::steps::{illegal, open_head, pause, save_head};
-use crate::{context::Context, control_plane::detachment, workload::accessory::readiness};
+use crate::{
+    context::Context, control_plane::detachment, rollout::switch, workload::accessory::readiness,
+};
 
 pub(crate) use self::{
     backward::request_hold,
@@ -52,6 +55,8 @@ pub(crate) fn apply<T: Tables>(
             let if_plan = *if_plan;
             let by = context.principal.clone();
             let allows_data_loss = context.allows_data_loss;
+            let owner = DeploymentId::new(&release.pipeline, environment);
+            rehearsal::check_options(context, &owner, purpose, *options)?;
             if purpose == Purpose::Deploy {
                 detachment::rules::admit_deploy(
                     context,
@@ -60,7 +65,6 @@ pub(crate) fn apply<T: Tables>(
                     options.consent.unwrap_or_default(),
                 )?;
                 if !options.skips_bakes {
-                    let owner = DeploymentId::new(&release.pipeline, environment);
                     readiness::check_request(context.tables, &owner, &context.release(release)?)?;
                 }
             }
@@ -90,6 +94,8 @@ pub(crate) fn apply<T: Tables>(
             )
         }
         RolloutAction::Reconfigure { environment, release, file, why, options } => {
+            let owner = DeploymentId::new(&release.pipeline, environment);
+            rehearsal::check_options(context, &owner, Purpose::Deploy, *options)?;
             reconfigure::reconfigure(
                 context,
                 environment,
@@ -103,6 +109,8 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::StartAccessories { rollout } => {
             accessories::start_missing(context, *rollout)
         }
+        RolloutAction::Rehearse { rollout } => rehearsal::step(context, *rollout),
+        RolloutAction::EndHold { rollout } => forward::end_hold(context, *rollout),
         RolloutAction::TakeSnapshots { rollout } => {
             let deploy = context.rollout_head(*rollout)?;
             if deploy.state == RolloutState::Blocked && deploy.purpose == Purpose::Deploy {
@@ -160,6 +168,10 @@ pub(crate) fn apply<T: Tables>(
             if rollout.state == RolloutState::RollingBack {
                 return Err(illegal(&rollout, RefusedStep::PauseRollback));
             }
+            let deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+            if switch::holds_requests(&rollout, &deployment) {
+                return Err(illegal(&rollout, RefusedStep::PauseSwitch));
+            }
             pause(context, &mut rollout, PauseReason::Requested(given(why.as_ref())));
             save_head(context, rollout)
         }
@@ -176,6 +188,9 @@ pub(crate) fn apply<T: Tables>(
         RolloutAction::Promote { rollout, force, why } => {
             if watch::promote(context, *rollout, given(why.as_ref()).as_ref())? {
                 return Ok(Subject::Rollout(*rollout));
+            }
+            if rehearsal::promote(context, *rollout, given(why.as_ref()).as_ref())? {
+                return save_head(context, context.rollout_head(*rollout)?);
             }
             forward::promote(context, *rollout, *force, given(why.as_ref()))?;
             create::create_following_rollouts(context, *rollout)

@@ -41,10 +41,13 @@ use crate::{
             blocked, check_release, is_plan_current, plan_digest, plan_shape, planned_settings,
         },
         quarantine::is_stable_working,
+        switch,
     },
     workload::{
         accessory::readiness::{self, Readiness},
-        availability, data_at_risk,
+        availability,
+        data::clones::rehearsal,
+        data_at_risk,
         placement::{self, rollouts::misses_services},
         task,
     },
@@ -137,13 +140,15 @@ pub(super) fn start<T: Tables>(
         has_workers: release.file.service.values().any(|service| !service.speaks_http()),
         recent,
     };
-    bakes::plan_steps(
-        context.tables,
-        &mut rollout.plan,
-        &shape,
-        &mut rollout.head.settings,
-        &circumstances,
-    )?;
+    if rollout.purpose == Purpose::Deploy {
+        rehearsal::note_omission(context, &mut rollout.head, &release)?;
+    }
+    if switch::is_chosen(&rollout) {
+        switch::replan(&mut rollout, &deploy);
+    } else {
+        let settings = &mut rollout.head.settings;
+        bakes::plan_steps(context.tables, &mut rollout.plan, &shape, settings, &circumstances)?;
+    }
     if let Some(open) = deployment.rollout {
         take_over(&mut rollout, &context.rollout(open)?, &members);
     } else if let Some(budget) = Budget::of(context.tables, &deployment)? {
@@ -201,6 +206,8 @@ fn check_unblocked(rollout: &Rollout, reason: Option<BlockReason>) -> Result<(),
             | BlockReason::Accessory { .. }
             | BlockReason::Transfer(_)
             | BlockReason::Snapshot { .. }
+            | BlockReason::Rehearsal
+            | BlockReason::RehearsalDoubts
             | BlockReason::Window { .. }
             | BlockReason::Promotion(_)
             | BlockReason::Approval { .. },
@@ -209,20 +216,22 @@ fn check_unblocked(rollout: &Rollout, reason: Option<BlockReason>) -> Result<(),
     Err(rejection.into())
 }
 
-/// Saves a rollout that has just started, and queues its migration if it has one.
+/// Saves a rollout that has just started, and begins its migration or its switch if it has one.
 fn begin_first_step<T: Tables>(
     context: &mut Context<'_, T>,
     mut rollout: Rollout,
 ) -> Result<Subject, RuleError> {
-    if rollout.present_step().is_none_or(|step| step.gate != Gate::Before) {
+    let first = rollout.present_step().map(|step| step.gate);
+    let Some(gate) = first.filter(|gate| gate.is_preparation()) else {
         return save(context, rollout);
-    }
+    };
 
     // Save the rollout first, because choosing the migration's target reads the stored plan.
-    rollout.gate = Gate::Before;
+    rollout.gate = gate;
     let id = rollout.id;
     save(context, rollout)?;
     let mut rollout = context.rollout_head(id)?;
+    switch::begin_stage(context, &rollout)?;
     task::lifecycle::begin_step(context, &mut rollout)?;
     save_head(context, rollout)
 }

@@ -26,6 +26,7 @@ use crate::{
     artifact::duplicates,
     context::{Context, Draft},
     control_plane::detachment,
+    rollout::switch,
     workload::{
         assignment::assigned_release, placement::rollouts::carriers, port_leases,
         secret::following::Follower, task,
@@ -160,6 +161,7 @@ pub(super) fn end<T: Tables>(
     rollout.end_reason = reason;
 
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
+    switch::end(&mut deployment, &rollout);
     // There is no earlier release to go back to after a failed rollback. Every target keeps its
     // assignment until a person decides.
     let gave_up =

@@ -131,7 +131,7 @@ fn watch_of_deploy(
 ) -> Option<Watch> {
     let has_both = matches!(
         rollout.settings.unsplit,
-        None | Some(Unsplit::InPlace | Unsplit::Rolling | Unsplit::OldRelease)
+        None | Some(Unsplit::InPlace | Unsplit::Rolling | Unsplit::OldRelease | Unsplit::Switch)
     );
     if !has_both || rollout.pipeline.is_accessory() {
         return None;

@@ -13,7 +13,7 @@ use swell_values::{ids::RolloutId, subject::Subject};
 
 use super::{
     create::{Request, create, create_following_rollouts},
-    forward, hold,
+    forward, hold, rehearsal,
     steps::{illegal, named_event, open_head, save_head},
 };
 use crate::context::Context;
@@ -38,6 +38,9 @@ pub(super) fn request<T: Tables>(
     };
     let Subject::Rollout(id) = subject else { return Ok(subject) };
 
+    if options.skips_rehearsal || options.only_rehearses {
+        rehearsal::apply_options(context, id, options, why.as_ref())?;
+    }
     if options.lifts_hold {
         let mut rollout = context.rollout_head(id)?;
         let deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
@@ -58,8 +61,9 @@ fn open_deploy<T: Tables>(
     let deployment = context.deployment(request.environment, &request.release.pipeline)?;
     for id in deployment.open_rollouts() {
         let open = context.rollout_head(id)?;
-        let is_deploying =
-            open.purpose == Purpose::Deploy && open.state != RolloutState::RollingBack;
+        let is_deploying = open.purpose == Purpose::Deploy
+            && open.state != RolloutState::RollingBack
+            && !open.clearance.only_rehearses;
         if is_deploying && open.release == *request.release {
             return Ok(Some(id));
         }
@@ -90,7 +94,9 @@ pub(super) fn skip_bakes<T: Tables>(
     // The revision changes last, because the steps below check it against `If-Match` again.
     context.tables.put(&rollout)?;
 
-    if is_baking || force {
+    if rehearsal::promote(context, id, why.as_ref())? {
+        save_head(context, context.rollout_head(id)?)
+    } else if is_baking || force {
         forward::promote(context, id, force, why)?;
         create_following_rollouts(context, id)
     } else if is_paused {

@@ -10,7 +10,7 @@ use swell_records::{
 use swell_values::units::Millis;
 
 use super::{Conditions, Next, next};
-use crate::rollout::repeat::settles_until;
+use crate::rollout::{repeat::settles_until, switch};
 
 /// The [`Conditions::elapsed`] at which [`next`] decides differently, with another action or
 /// another reason to wait. `present` is the current decision, which was made from `seen`. None if
@@ -47,6 +47,7 @@ fn end_of_stage(rollout: &RolloutHead) -> Option<Millis> {
         (RolloutState::Blocked, _) => None,
         (state, _) if state.is_end() => None,
         (RolloutState::RollingBack, _) => Some(after(settings.rollback_deadline)),
+        (_, Gate::Fetch | Gate::StopWorkers | Gate::Hold) => Some(after(switch::deadline(rollout))),
         (_, Gate::Convergence) => Some(after(settings.batch_deadline)),
         _ => Some(rollout.step_duration()),
     }

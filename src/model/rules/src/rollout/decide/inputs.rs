@@ -90,6 +90,11 @@ impl ChangedInputs {
                 let reported = self.reports.entry(observation.report.deployment_id()).or_default();
                 reported.insert(observation.target);
             }
+            // A switch waits for scheduled runs to end.
+            Change::TaskRun(run) if !run.is_open() => {
+                let pipelines = self.deployments.entry(run.environment.clone()).or_default();
+                pipelines.insert(run.release.pipeline.clone());
+            }
             Change::Removed(table, key) => self.add_removed(*table, &key.0),
             _ => {}
         }

@@ -6,6 +6,7 @@ mod cooldown;
 mod due;
 mod forward;
 mod inputs;
+mod switch;
 mod tasks;
 
 use roaring::RoaringBitmap;
@@ -147,6 +148,7 @@ fn before_start<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Next
         // [`start_or_reject`].
         Ok(Readiness::Ready) => Next::wait(WaitReason::Blocked(BlockReason::Planning)),
         Ok(Readiness::Waiting(reason)) => Next::wait(WaitReason::Blocked(reason)),
+        Ok(Readiness::Unrehearsed) => Next::act(RolloutAction::Rehearse { rollout: id }),
         Ok(Readiness::Unguarded) => Next::act(RolloutAction::TakeSnapshots { rollout: id }),
         Ok(Readiness::Missing(_)) => Next::act(RolloutAction::StartAccessories { rollout: id }),
         Err(RuleError::Rejected(rejection)) => {
@@ -176,7 +178,10 @@ fn going_forward<T: ReadTables>(
         {
             Ok(Next::act(RolloutAction::BeginRound { rollout: rollout.id, after: split.rounds }))
         }
-        _ => forward::next(tables, rollout, seen),
+        _ => match switch::next(tables, rollout, seen)? {
+            Some(next) => Ok(next),
+            None => forward::next(tables, rollout, seen),
+        },
     }
 }
 

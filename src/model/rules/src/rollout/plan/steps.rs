@@ -98,7 +98,7 @@ pub fn set_steps(plan: &mut Plan, input: &PlanInput, deploy: &Deploy, settings: 
 }
 
 /// The gates that run during every bake.
-fn checks_of_bake(deploy: &Deploy, settings: &Settings) -> Vec<Gate> {
+pub(crate) fn checks_of_bake(deploy: &Deploy, settings: &Settings) -> Vec<Gate> {
     // A rollback goes to a release that was judged before. Gates would only keep users longer on
     // the release that they are fleeing from.
     if settings.unsplit == Some(Unsplit::Rollback) {

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     monitoring::failure_rise::is_elevated,
-    rollout::{bakes::crashing, warm::is_warm_enough},
+    rollout::{outage::crashing, warm::is_warm_enough},
     workload::reported::Reported,
 };
 

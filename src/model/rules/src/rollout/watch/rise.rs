@@ -4,7 +4,6 @@
 use swell_analysis::{Slot, TIMELINE_SECONDS};
 use swell_records::{
     failing_requests::FailureRate,
-    gate::Gate,
     rollout::{
         Evidence,
         finding::{Finding, FindingKind, Obstacle, Rates},
@@ -109,7 +108,7 @@ fn has_outgrown_old<T: ReadTables>(scene: &Scene<'_, T>, trigger: Trigger) -> bo
 /// While both releases have users, the judge compares the new one with the old one. What it misses
 /// is harm to the old release, so only that is read here.
 fn watched<T: ReadTables>(scene: &Scene<'_, T>, is_settled: bool, sample: Sample) -> Slot {
-    if scene.is_canary() || scene.rollout.gate == Gate::Before {
+    if scene.is_canary() || scene.rollout.gate.is_preparation() {
         sample.old
     } else if is_settled {
         sample.own()
@@ -281,7 +280,7 @@ fn go_back<T: ReadTables>(
     timers: &mut WatchTimers,
 ) -> Decision {
     let Scene { watch, reading, .. } = *scene;
-    if scene.rollout.gate == Gate::Before {
+    if scene.rollout.gate.is_preparation() {
         return Ok(None);
     }
     let has_worked = served(timers.whole.total(reading).new) >= HAS_WORKED_REQUESTS

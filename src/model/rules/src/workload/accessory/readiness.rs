@@ -16,7 +16,10 @@ use swell_values::{
 };
 
 use super::{deployment_of, refusals};
-use crate::workload::data::guard::{self, Need};
+use crate::workload::data::{
+    clones::rehearsal,
+    guard::{self, Need},
+};
 use crate::{monitoring::health::DeploymentHealth, workload::task::lifecycle::needs_migration};
 
 /// Whether the accessories of a deploy let it start.
@@ -25,6 +28,8 @@ pub(crate) enum Readiness {
     Ready,
     /// These accessories have to be started.
     Missing(Vec<ServiceName>),
+    /// Its rehearsal has to begin, or to end the rollout.
+    Unrehearsed,
     /// The snapshots that come before the deploy have to be asked for.
     Unguarded,
     Waiting(BlockReason),
@@ -48,6 +53,9 @@ pub(crate) fn of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Rea
     let mut awaited = None;
     for name in release.file.accessory.keys() {
         let accessory = deployment_of(tables, &owner, name)?;
+        if rollout.clearance.only_rehearses && !accessory.is_in_use() {
+            continue;
+        }
         if !accessory.is_in_use() && accessory.next.is_none() {
             check_untried(&accessory, rollout)?;
             missing.push(name.clone());
@@ -63,11 +71,25 @@ pub(crate) fn of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Rea
     }
     Ok(match awaited {
         Some(reason) if is_enforced(Check::AccessoriesFirst) => Readiness::Waiting(reason),
-        _ => match guard::need(tables, rollout, &release)? {
-            Need::Nothing => Readiness::Ready,
-            Need::Request => Readiness::Unguarded,
-            Need::Wait(reason) => Readiness::Waiting(reason),
-        },
+        _ => of_data(tables, rollout, &release)?,
+    })
+}
+
+/// The snapshots come after the rehearsal, so that they show the moment just before the migration.
+fn of_data<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+    release: &Release,
+) -> Result<Readiness, RuleError> {
+    match rehearsal::need(tables, rollout, release)? {
+        rehearsal::Need::Nothing => {}
+        rehearsal::Need::Step => return Ok(Readiness::Unrehearsed),
+        rehearsal::Need::Wait(reason) => return Ok(Readiness::Waiting(reason)),
+    }
+    Ok(match guard::need(tables, rollout, release)? {
+        Need::Nothing => Readiness::Ready,
+        Need::Request => Readiness::Unguarded,
+        Need::Wait(reason) => Readiness::Waiting(reason),
     })
 }
 

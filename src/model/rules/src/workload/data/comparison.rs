@@ -13,7 +13,7 @@ use swell_records::{
     tables::{ReadTables, Tables, TablesError, key},
     task::{Effect, TaskExit, TaskRun},
 };
-use swell_values::ids::{DeploymentId, TaskId};
+use swell_values::ids::{DeploymentId, EnvironmentName, TaskId};
 
 use super::volumes::{settings_of, volumes_for};
 use crate::{
@@ -121,7 +121,7 @@ fn effect_of<T: ReadTables>(
     volumes: &[Volume],
 ) -> Result<Effect, TablesError> {
     let pairs = Vec::from_iter(volumes.iter().filter_map(|volume| around(volume, run)));
-    if pairs.iter().any(|(old, new)| old.schema != new.schema || old.applied != new.applied) {
+    if pairs.iter().any(|(old, new)| old.is_migrated_in(new)) {
         return Ok(Effect::Changed);
     }
     // A step that broke off may have changed rows, and is not listed as applied.
@@ -134,7 +134,7 @@ fn effect_of<T: ReadTables>(
         return Ok(Effect::Unknown);
     };
     let task = release.file.task_as_service(&run.settings, &run.environment);
-    if names_outside_database(tables, &release, run, &task)? {
+    if names_outside_database(tables, &release, &run.environment, &task)? {
         return Ok(Effect::Unknown);
     }
 
@@ -155,7 +155,7 @@ fn effect_of<T: ReadTables>(
 /// Whether a volume with an unchanged schema is known to be spared. `is_own` says that the task
 /// opens its files itself, and `has_list` that some volume has a list of applied steps.
 fn shows_no_change(before: Fingerprint, after: Fingerprint, is_own: bool, has_list: bool) -> bool {
-    let is_untouched = before.contents.is_some() && before.contents == after.contents;
+    let is_untouched = before.is_untouched_in(&after);
     match before.schema {
         Some(_) => before.applied.is_some() || is_untouched,
         // Plain files, such as uploads.
@@ -175,10 +175,10 @@ fn is_cache<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, TablesEr
 
 /// Whether the settings of `task` may lead to a database that no agent inspects. The rules cannot
 /// read a secret, so one counts as leading elsewhere unless it contains an accessory's password.
-fn names_outside_database<T: ReadTables>(
+pub(super) fn names_outside_database<T: ReadTables>(
     tables: &T,
     release: &Release,
-    run: &TaskRun,
+    environment: &EnvironmentName,
     task: &Service,
 ) -> Result<bool, TablesError> {
     let is_address = |name: &str| ADDRESS_VARIABLES.iter().any(|ending| name.ends_with(ending));
@@ -190,11 +190,11 @@ fn names_outside_database<T: ReadTables>(
         }
     }
 
-    let passwords = Passwords::of(tables, release, &run.environment)?;
+    let passwords = Passwords::of(tables, release, environment)?;
     for (_, secret) in task.secrets.iter().filter(|(name, _)| is_address(name)) {
         let (SecretUse::Value(name) | SecretUse::File(name)) = secret;
         let candidates = Candidates::load(tables, Some(&release.id.pipeline), name)?;
-        let choices = candidates.choices(Some(&run.environment));
+        let choices = candidates.choices(Some(environment));
         if choices.first().is_none_or(|current| passwords.accessory_of(*current).is_none()) {
             return Ok(true);
         }

@@ -169,7 +169,7 @@ pub(super) fn take_step<T: Tables>(
     Ok(())
 }
 
-fn has_intact_wal(volume: &Volume, now: Timestamp) -> bool {
+pub(super) fn has_intact_wal(volume: &Volume, now: Timestamp) -> bool {
     let mut chains = volume.open_chains().filter(|snapshot| snapshot.damage.is_none());
     volume.wal_failure.is_none() && chains.any(|it| now.since(it.until()) <= CONFIRMED_WITHIN)
 }

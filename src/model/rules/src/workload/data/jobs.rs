@@ -150,6 +150,15 @@ pub fn orders_for<T: ReadTables>(
     if !volume.workers().contains(&target) {
         return Err(DataRejection::NotWorker.into());
     }
+    orders_on(tables, volume, target)
+}
+
+/// Like [`orders_for`], for any target.
+pub(super) fn orders_on<T: ReadTables>(
+    tables: &T,
+    volume: &Volume,
+    target: u32,
+) -> Result<VolumeOrders, RuleError> {
     let (release, artifact) = release_of(tables, volume)?;
     let deployment = Deployment::load(tables, &volume.deployment)?;
     let placement = &deployment.placement;

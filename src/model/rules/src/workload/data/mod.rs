@@ -6,6 +6,7 @@
 //! - `advance`: the steps that follow from the state, and the order in which they are taken
 //! - `guard`: the snapshots that a deploy waits for
 //! - `comparison`: what a migration did to the data
+//! - `clones`: sealed copies, for rehearsals, for tests of backups, and for people
 //! - `transfer`: the stages of a restore or a move
 //! - `plan`: which snapshot a restore uses, and what it gives up
 //! - `halt`: keeps deployments stopped while their data is replaced
@@ -15,6 +16,7 @@
 
 pub(crate) mod advance;
 pub(crate) mod apply;
+pub mod clones;
 mod comparison;
 pub(crate) mod guard;
 mod halt;

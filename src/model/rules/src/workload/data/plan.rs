@@ -272,7 +272,7 @@ pub(super) fn holds_schema<T: ReadTables>(tables: &T, volume: &Volume) -> Result
     Ok(true)
 }
 
-fn is_sql<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, RuleError> {
+pub(super) fn is_sql<T: ReadTables>(tables: &T, volume: &Volume) -> Result<bool, RuleError> {
     let (release, _) = release_of(tables, volume)?;
     let Some(service) = release.file.service.get(&volume.service) else { return Ok(false) };
     let mut words = service.own_words();

@@ -1,5 +1,7 @@
 //! Tests of snapshots, restores and moves, with agents that do what they are told.
 
+mod clones;
+
 use swell_pipeline_file::PipelineFile;
 use swell_records::{
     condition::ConditionKind,
@@ -119,6 +121,7 @@ impl Site {
             assigned_by: state.assigned_by.get(id).copied(),
             instances: self.world.desired_instances_of(id, target),
             failure: None,
+            switch: state.deployments.get(id).and_then(|it| Some(it.switch.as_ref()?.step)),
         }
     }
 
@@ -247,6 +250,22 @@ fn failure_is_a_condition_until_a_later_attempt_succeeds() {
     site.wait(61_000);
     site.store(Method::Frozen);
     assert!(!site.conditions().contains(&ConditionKind::DataSnapshotFailed));
+}
+
+#[test]
+fn backup_that_failed_its_test_is_a_condition_and_an_untested_one_is_not() {
+    use swell_records::clone::{BackupTest, Obstacle, TestOutcome};
+
+    let mut site = Site::new("");
+    site.store(Method::Frozen);
+    for (outcome, is_raised) in [
+        (TestOutcome::Failed("it does not start".into()), true),
+        (TestOutcome::Untested(Obstacle::NoTarget), false),
+    ] {
+        let test = Some(BackupTest { snapshot: 1, at: site.world.now, outcome });
+        site.world.put(&Volume { test, ..site.volume() });
+        assert_eq!(site.conditions().contains(&ConditionKind::DataTestFailed), is_raised);
+    }
 }
 
 #[test]

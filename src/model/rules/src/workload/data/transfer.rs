@@ -375,18 +375,8 @@ fn enter<T: Tables>(
 
 fn source_of(volume: &Volume, transfer: &Transfer) -> Option<Source> {
     let (number, until) = transfer.source?;
-    let snapshot = volume.snapshot(number)?;
-    let wal = snapshot.wal.as_ref().and_then(|wal| wal.head);
-    Some(Source {
-        snapshot: number,
-        root: snapshot.root,
-        bytes: snapshot.bytes,
-        method: snapshot.method,
-        directories: snapshot.directories.clone(),
-        wal,
-        until: if wal.is_some() { until } else { Until::Snapshot },
-        sets_password: transfer.purpose != Purpose::Move,
-    })
+    let sets_password = transfer.purpose != Purpose::Move;
+    Some(Source { sets_password, ..Source::of(volume.snapshot(number)?, until) })
 }
 
 /// Puts the installed data in charge, and lets its service start.

@@ -74,6 +74,7 @@ fn converged(world: &World, target: u32) -> Report {
         assigned_by: state.assigned_by.get(&id).copied(),
         instances,
         failure: None,
+        switch: None,
     }
 }
 

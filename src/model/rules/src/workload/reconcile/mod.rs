@@ -22,7 +22,7 @@ use swell_records::{
 use swell_values::units::Millis;
 
 pub use self::clocks::{Clocks, Now};
-use crate::workload::data;
+use crate::workload::data::{self, clones};
 use crate::{
     rollout::healing,
     workload::{
@@ -111,9 +111,13 @@ impl<T: ReadTables> Pass<'_, T> {
             let members = members(self.tables, &environment.name)?;
             for deployment in &deployments {
                 self.heal(deployment, &members)?;
+                let test = clones::apply::due_test(self.tables, deployment, self.now.wall)?;
+                self.actions.extend(test.map(Action::from));
             }
         }
         self.clocks.forget(&gone);
+        self.actions
+            .extend(clones::apply::due(self.tables, self.now.wall)?.into_iter().map(Action::from));
         Ok(())
     }
 

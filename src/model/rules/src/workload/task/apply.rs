@@ -2,6 +2,7 @@
 
 use swell_pipeline_file::Task;
 use swell_records::{
+    clone::OpenRequest,
     event::{DataKey, EventKind},
     fleet::Target,
     gate::Gate,
@@ -17,7 +18,7 @@ use swell_records::{
 use swell_values::{
     check::{Check, is_enforced},
     digest::Digest,
-    ids::{DeploymentId, EnvironmentName, PipelineName, ServiceName, TaskId},
+    ids::{CloneId, DeploymentId, EnvironmentName, PipelineName, ServiceName, TaskId},
     subject::Subject,
     text::{TEXT_BYTES_MAX, cut},
     units::{Millis, Timestamp},
@@ -89,8 +90,8 @@ pub(crate) fn apply<T: Tables>(
             if TaskHistory::load(context.tables, pipeline, environment)?.open.len() >= OPEN_MAX {
                 return Err(TaskRejection::TooManyOpen(OPEN_MAX as u32).into());
             }
-            let trigger =
-                Trigger::Manual { input: *input, target: target.map(|target| target.index) };
+            let target = target.map(|target| target.index);
+            let trigger = Trigger::Manual { input: *input, target, clone: None };
             create(context, environment, &release, name, settings, trigger)?
         }
         TaskAction::RunScheduled { environment, pipeline, task, after, due } => {
@@ -131,6 +132,25 @@ pub(crate) fn apply<T: Tables>(
         TaskAction::Resolve { id, decision, why } => resolve(context, *id, *decision, why)?,
     };
     Ok(Subject::Task(id))
+}
+
+/// Queues a person's command on the clone `clone`, which has the data of `service` on `target`.
+pub(crate) fn request_in_clone<T: Tables>(
+    context: &mut Context<'_, T>,
+    request: &OpenRequest,
+    service: &ServiceName,
+    clone: CloneId,
+    target: u32,
+) -> Result<TaskId, RuleError> {
+    let DeploymentId { pipeline, environment } = &request.volume.deployment;
+    let release = stable_release(context, environment, pipeline)?;
+    let (name, mut settings) = requested_task(&release, None, &request.command)?;
+    settings.service = Some(service.clone());
+    settings.timeout = request.timeout.unwrap_or(settings.timeout);
+    check_settings(&release, &settings)?;
+    let trigger =
+        Trigger::Manual { input: request.input, target: Some(target), clone: Some(clone) };
+    create(context, environment, &release, name, settings, trigger)
 }
 
 fn load<T: Tables>(context: &Context<'_, T>, id: TaskId) -> Result<TaskRun, RuleError> {

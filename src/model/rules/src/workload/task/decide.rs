@@ -160,7 +160,7 @@ pub fn waits_for<T: ReadTables>(
 
 /// The members of `environment` on which `task` may run: those that run its service. For a service
 /// with data, these are the targets that hold the data.
-pub(super) fn targets_of_task<T: ReadTables>(
+pub(crate) fn targets_of_task<T: ReadTables>(
     tables: &T,
     release: &Release,
     environment: &EnvironmentName,

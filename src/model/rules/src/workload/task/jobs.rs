@@ -3,7 +3,7 @@
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    rollout::Deployment,
+    rollout::{Deployment, switch::SwitchStage},
     tables::{ReadTables, TablesError},
 };
 use swell_values::ids::ReleaseId;
@@ -18,6 +18,9 @@ pub fn release_of_jobs<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
 ) -> Result<Option<ReleaseId>, TablesError> {
+    if deployment.switch.as_ref().is_some_and(|switch| switch.step.stage > SwitchStage::Fetch) {
+        return Ok(None);
+    }
     let Some(detachment) = &deployment.detached else { return Ok(deployment.stable.clone()) };
     let is_in_doubt = detachment.has_lost_release
         || !detachment.lost_secrets.is_empty()

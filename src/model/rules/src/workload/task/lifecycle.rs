@@ -22,7 +22,7 @@ use super::apply::{cancel, command_digest, create, end_attempt};
 use crate::{context::Context, workload::flag};
 
 /// The name and the settings of the task that decides `gate`.
-fn task_of_gate(
+pub(crate) fn task_of_gate(
     release: &Release,
     environment: &EnvironmentName,
     gate: Gate,
@@ -181,6 +181,36 @@ pub(crate) fn stop_runs_on<T: Tables>(
         }
     }
     Ok(())
+}
+
+/// Stops the scheduled runs of a deployment.
+pub(crate) fn stop_scheduled_runs<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &DeploymentId,
+) -> Result<(), RuleError> {
+    let history = TaskHistory::load(context.tables, &deployment.pipeline, &deployment.environment)?;
+    for run in history.open_runs(context.tables)? {
+        if matches!(run.trigger, Trigger::Schedule(_)) && run.exit.is_none() {
+            cancel(context, run)?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends the run `id`, whose clone has ended for the reason `why`.
+pub(crate) fn end_with_clone<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: TaskId,
+    why: String,
+) -> Result<(), RuleError> {
+    let run: Option<TaskRun> = context.tables.get(&key(id.0))?;
+    match run {
+        Some(run) if run.state == TaskState::Queued => {
+            end_attempt(context, run, TaskExit::NotStarted(why)).map(drop)
+        }
+        Some(run) if run.state == TaskState::Running => cancel(context, run).map(drop),
+        _ => Ok(()),
+    }
 }
 
 /// Queues the tasks of the step that `rollout` begins.

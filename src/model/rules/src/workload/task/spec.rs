@@ -2,6 +2,7 @@
 
 use swell_pipeline_file::Service;
 use swell_records::{
+    clone::CloneKey,
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{Deployment, Rollout},
@@ -60,6 +61,12 @@ pub fn task_spec<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<TaskSpec, R
         is_started: run.state != TaskState::Queued,
         is_stopping: run.is_stopping,
         checked,
+        clone: match run.trigger {
+            Trigger::Manual { clone: Some(clone), .. } => {
+                Some(CloneKey { deployment: id.owner(), id: clone })
+            }
+            _ => None,
+        },
     })
 }
 

@@ -137,6 +137,7 @@ fn each_weaker_setting_is_a_loss_and_no_stricter_one() {
         min_bake: Some(Millis(5)),
         max_first_wave: Some(Amount::Count(2)),
         pause_inconclusive: true,
+        forbid_recording: true,
         protection: Protection { promotion, approvers: names("bob"), ..approval() },
         ..Default::default()
     };
@@ -160,6 +161,7 @@ fn each_weaker_setting_is_a_loss_and_no_stricter_one() {
     check("min_bake", |it| it.min_bake = None);
     check("max_first_wave", |it| it.max_first_wave = Some(Amount::Count(3)));
     check("inconclusive", |it| it.pause_inconclusive = false);
+    check("recording", |it| it.forbid_recording = false);
 }
 
 #[test]

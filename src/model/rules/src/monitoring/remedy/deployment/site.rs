@@ -271,6 +271,7 @@ impl Site {
                 serving: false,
                 instances: Vec::new(),
                 failure,
+                switch: None,
             };
             self.world.ok(self.world.reports(vec![(target, report)]));
         }
