@@ -83,6 +83,11 @@ const NEEDS: &[Need] = &[
             "libclang.so",
         ),
     },
+    Need {
+        package: "python3",
+        why: "a service that the demo deploys",
+        sign: Sign::File(&["/usr/bin"], "python3"),
+    },
 ];
 
 /// Prerequisites that only tests need. Debian may start the daemons among them, but tests start
@@ -145,11 +150,6 @@ const TEST_NEEDS: &[Need] = &[
     },
     Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
     Need { package: "perl", why: "runs scripts of tests", sign: Sign::Program("perl") },
-    Need {
-        package: "python3",
-        why: "a service that tests deploy",
-        sign: Sign::File(&["/usr/bin"], "python3"),
-    },
     Need {
         package: "chromium",
         why: "opens the dashboard in tests",

@@ -90,6 +90,8 @@ pub fn keep_selected_sqlite(
         let file = web.kept_file(file_name(path));
         web.set(name, file);
     }
+    // The code names the same file as its default, where it seemed that nothing could move it.
+    draft.withdraw(&not_kept(path.trim_start_matches("./")));
     draft.check(format!("{selector} selects SQLite, so the file in {name} is kept"));
 }
 

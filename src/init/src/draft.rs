@@ -54,6 +54,12 @@ impl Draft {
         self.check(note);
     }
 
+    /// Takes back a note that a later finding has made untrue.
+    pub fn withdraw(&mut self, note: &str) {
+        self.checks.retain(|it| it != note);
+        self.code_checks.retain(|it| it != note);
+    }
+
     /// Asks the user to check something before all else.
     pub fn check_first(&mut self, note: impl Into<String>) {
         self.checks.insert(0, note.into());

@@ -319,7 +319,8 @@ pub fn check_guides(project: &Project<'_>, draft: &mut Draft) {
     for guide in project.find(GUIDES).into_iter().filter(|it| !matches(FOR_DEVELOPERS, it)) {
         let exported = captures(r"^ *export ([A-Z][A-Z0-9_]{2,63})=", &project.read(guide));
         let mut names = BTreeSet::from_iter(exported);
-        names.retain(|it| is_secret_name(it) && !draft.programs().any(|own| own.has_variable(it)));
+        let is_set = |name: &str| draft.programs().any(|own| own.has_variable(name));
+        names.retain(|it| is_secret_name(it) && !is_set(it) && !is_set(&format!("{it}_FILE")));
         if !names.is_empty() {
             let names = Vec::from_iter(names).join(", ");
             draft.check(format!(

@@ -205,7 +205,7 @@ def answer(page, argument):
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        page, _, argument = unquote(self.path[1:]).partition("/")
+        page, _, argument = unquote(self.path[1:].partition("?")[0]).partition("/")
         status, text = answer(page, argument) if page else (200, "open")
         if status == 500 and page == "front":
             print(f"LookupError: {self.path} {self.headers['Cookie']}", file=sys.stderr, flush=True)

@@ -164,6 +164,13 @@ fn show(options: &Options) -> Result<()> {
         break_and_restart(&mut cluster)
     })?;
     let met = users.stop();
+    if unisolated.is_empty() {
+        story.scene("a migration that would break production is stopped on a copy", || {
+            stop_migration(&mut cluster)
+        })?;
+    } else {
+        println!("\n  The rehearsal of a migration is left out, because a clone needs isolation.");
+    }
     story.tell(&met, met.pages.get("hello 3").copied().unwrap_or(0), harmed);
     let first_page =
         format!("hello {}", std::fs::read_to_string(root.join("examples/hello/VERSION"))?.trim());
@@ -284,6 +291,34 @@ fn break_and_restart(cluster: &mut Cluster) -> Result<()> {
 
     cluster.wait_until("production is healthy again", is("healthy"))?;
     println!("{}", indent(&cluster.ok(&["status"])?, 4));
+    Ok(())
+}
+
+/// Deploys an application with a database, and then a migration that drops a column in use.
+fn stop_migration(cluster: &mut Cluster) -> Result<()> {
+    const HOST: &str = "web.orders.production";
+    let before = cluster.get("/v1/rollouts?limit=100")?["items"].as_array().map_or(0, Vec::len);
+    cluster.ok(&["repo", "create", "orders"])?;
+    cluster.ok(&["pipeline", "create", "orders", "--repo", "orders"])?;
+    let sample = steps::root().join("examples/orders");
+    let repository = Repository::create(&sample, &cluster.folder.join("orders"))?;
+    repository.push(cluster)?;
+    expect(cluster, "deployed", before)?;
+    cluster.wait_until("the gateway routes", |cluster| {
+        Ok(ask(cluster.gateway, HOST, "/", "")?.0 == 200)
+    })?;
+
+    let users = Traffic::start(cluster.gateway, HOST, 1);
+    cluster.wait_until("users have come", |_| Ok(users.so_far().requests() > 50))?;
+    repository.write("2.sql", "alter table orders drop column price;\n")?;
+    repository.commit("nobody needs the price")?;
+    repository.push(cluster)?;
+    let stopped = expect(cluster, "canceled", before + 1)?;
+    println!("{}", indent(&cluster.ok(&["why", text(&stopped, "id")])?, 4));
+
+    let met = users.stop();
+    ensure!(met.failures.is_empty(), "a request failed: {}", met.failures[0]);
+    println!("    None of {} requests failed.", met.requests());
     Ok(())
 }
 

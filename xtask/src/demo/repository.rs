@@ -39,13 +39,14 @@ impl Repository {
         self.git(&["commit", "--quiet", "-m", message])
     }
 
-    /// Pushes to the repository that the cluster hosts.
+    /// Pushes to the cluster's repository that has the name of this directory.
     pub fn push(&self, cluster: &Cluster) -> Result<()> {
         println!("    $ git push swell main");
+        let name = self.path.file_name().unwrap_or_default().display();
         self.git(&[
             "push",
             "--quiet",
-            &format!("http://ada:{}@{}/git/hello", cluster.developer_token, cluster.api),
+            &format!("http://ada:{}@{}/git/{name}", cluster.developer_token, cluster.api),
             "main",
         ])
     }
