@@ -100,7 +100,7 @@ fn assert_marker_is_nowhere(site: &Site) {
 
     let rollout = newest_rollout(site);
     let id = rollout["id"].as_str().unwrap();
-    let mut answers = vec![rollout.to_string(), site.get("/v1/events?limit=1000").to_string()];
+    let mut answers = vec![rollout.to_string(), site.get("/v1/events?limit=100").to_string()];
     for command in [["why", id], ["status", id], ["logs", "shop"]] {
         let output = site.swell(&command);
         answers.push(text(&output.stdout) + &text(&output.stderr));

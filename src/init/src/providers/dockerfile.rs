@@ -276,7 +276,7 @@ impl Image {
         let is_complete = has_later && (!self.forwarder.is_empty() || !forwarded::exist(context));
         if named.is_some() || is_complete {
             let better = named.map_or("the last stage".to_owned(), |name| format!("`{name}`"));
-            draft.check(format!("build.target is {better}, in place of the stage `{stage}`"));
+            draft.check(format!("{path}: {better} is built, in place of the stage `{stage}`"));
             self.build.target = named.map(str::to_owned);
             self.summary = summarize(file, &self.build);
         } else if has_later {

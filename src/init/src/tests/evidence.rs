@@ -166,3 +166,26 @@ services:
   front: { image: 'traefik:1.7', ports: ['80:80'] }";
     assert_has(files, &["such as labels", "the gateway replaces it", "add `--publish wiki`"]);
 }
+
+#[test]
+fn key_and_hosts_that_later_settings_replace_are_not_called_wrong() {
+    let later = "\n-- shop/settings/base.py\nALLOWED_HOSTS = ['*']\nALLOWED_HOSTS = ['*']\n\
+        SECRET_KEY = read_key()\n-- Dockerfile\nFROM python:3.13\nCMD gunicorn shop.wsgi\n";
+    let files = format!("{TWO_SETTINGS}{later}");
+    assert_has(&files, &["one SECRET_KEY is in git"]);
+    assert_lacks(&files, "ALLOWED_HOSTS lacks");
+}
+
+#[test]
+fn flask_that_no_longer_starts_is_named() {
+    let files = "\n-- app.py\napp = Flask(__name__)\n-- requirements.txt\nFlask==2.0.1\n";
+    assert_has(files, &["require `werkzeug<3`"]);
+    assert_lacks(&format!("{files}Werkzeug==2.0.3\n"), "werkzeug<3");
+}
+
+#[test]
+fn django_in_a_ready_image_is_told_about_debug() {
+    let files = "\n-- compose.yaml\nservices: { api: { image: shop, ports: ['8000:8000'] } }\n\
+        -- README.md\ndocker compose run --rm api python3 manage.py migrate\n";
+    assert_has(files, &["service.api is Django, and nothing turns its DEBUG off"]);
+}

@@ -59,7 +59,7 @@ fn release_reaches_no_mail_no_payment_no_queue_and_no_real_row_from_a_clone() {
     assert_none_failed(user);
 
     // The same release reaches all of them once it is deployed.
-    bank.swell("deploy shop --env production --skip-rehearsal -m control");
+    bank.swell("deploy shop --env production --skip-rehearsal --why control");
     bank.teller.get("front");
     assert_eq!(were_called(), [true; 3]);
     assert_eq!(bank.teller.get("sql/select count(*) from calls"), "2");
@@ -106,7 +106,7 @@ fn clone_that_eats_memory_dies_alone_and_one_that_hangs_delays_no_rollback() {
         newest_rollout(client)["rehearsal"]["state"] == "running"
             && !client.processes(&["bank.py", "migrate"]).is_empty()
     });
-    bank.swell("rollback shop --env production --yes");
+    bank.swell("rollback shop --env production");
     assert_eq!(newest_rollout(&bank.site)["state"], "deployed");
     wait_until_no_clone_is_left(&bank.site);
     assert_none_failed(user);

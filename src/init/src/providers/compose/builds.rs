@@ -148,7 +148,7 @@ pub fn install(project: &Project<'_>, entries: &[Entry<'_>], draft: &mut Draft) 
     if builds_no_service && dockerfile::has_own_code(project) {
         draft.check_first(
             "NO PUSH DEPLOYS YOUR CODE: the services run ready images, and not the code of this \
-             repository; to build it, replace a service's `image` by `build`",
+             repository; if it builds one of them, give that service `build` in place of `image`",
         );
     }
     if let [only] = images[..]

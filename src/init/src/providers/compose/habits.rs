@@ -74,6 +74,7 @@ impl Converter<'_> {
             {
                 draft.before = Some(settings.name.clone());
                 draft.check(manual::note(&settings));
+                manual::check_ready_django(draft, &service, &settings);
                 draft.tasks.push(Task { service, settings });
             }
         }

@@ -2,7 +2,7 @@
 
 use super::entry::Entry;
 use crate::{
-    draft::Service,
+    draft::{Draft, Service},
     project::Project,
     text::{capture, literal, matches, quote, regex, shell},
 };
@@ -45,11 +45,25 @@ pub fn migration(project: &Project<'_>, entry: &Entry<'_>) -> Option<Service> {
 
 /// Tells the user where `task` comes from, and what it leaves undone.
 pub fn note(task: &Service) -> String {
-    let origin = "task.migrate has the command that the README or the Makefile runs by hand";
+    let origin = "task.migrate follows what the README or the Makefile runs by hand";
     if matches(CREATES, &task.command_line()) {
         format!("{origin}. It only creates tables: add the command that applies later migrations")
     } else {
         origin.to_owned()
+    }
+}
+
+/// Says so if `task` shows that the service `name` is Django in a ready image, whose settings
+/// cannot be read.
+pub fn check_ready_django(draft: &mut Draft, name: &str, task: &Service) {
+    let is_unread = |it: &Service| {
+        it.name == name && it.image.is_some() && !it.env.keys().any(|key| key.contains("DEBUG"))
+    };
+    if task.command_line().contains("manage.py") && draft.services.iter().any(is_unread) {
+        draft.check(format!(
+            "service.{name} is Django, and nothing turns its DEBUG off: set that, and the \
+             variables that the image's manual asks for in production"
+        ));
     }
 }
 

@@ -77,8 +77,8 @@ fn create(draft: &mut Draft, host: &str, users: &BTreeSet<String>) -> Option<()>
 
     let users = Vec::from_iter(users.iter().cloned()).join(", ");
     draft.check(format!(
-        "accessory.{host} creates the user {users} at its first start, because no file of the \
-         project does; if the application does that itself, remove the script from `args`"
+        "accessory.{host} creates the user {users} at its first start, because none of its \
+         mounted files does; if the application does that itself, remove the script from `args`"
     ));
     Some(())
 }

@@ -187,6 +187,12 @@ fn replace_key(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&str>
             overrides.push(r#"SECRET_KEY = os.environ["SECRET_KEY"]"#);
             "SECRET_KEY".to_owned()
         }
+        None if is_written && matches(r"^ *SECRET_KEY\b[^=\n]*= *\w+[.(]", &statements) => {
+            return app.draft.check_code(
+                "one SECRET_KEY is in git: make sure that production uses the one that the \
+                 settings compute",
+            );
+        }
         None if is_written => {
             return app.draft.check_code(
                 "THE SECRET_KEY IS IN GIT, so its readers can forge sessions: let the settings \
@@ -206,7 +212,7 @@ fn allow_hosts(app: &mut App<'_>, settings: &Settings, overrides: &mut Vec<&str>
     if let Some(variable) = first_read_by(&statements).filter(|name| name.contains("HOST")) {
         let separator = if matches(r#"split\((["'] ["'])?\)"#, &statements) { " " } else { "," };
         allow_own_hosts(&mut app.web, &variable, &[], separator);
-    } else if hosts == ["*"] {
+    } else if !hosts.is_empty() && hosts.iter().all(|host| host == "*") {
         // Every host is allowed.
     } else if app.is_scripted() {
         overrides.push(r#"ALLOWED_HOSTS = os.environ["ALLOWED_HOSTS"].split(",")"#);

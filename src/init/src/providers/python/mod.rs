@@ -42,6 +42,7 @@ pub(super) fn draft(project: &Project<'_>) -> Outcome {
     let origin = manifest(project).ok_or(Miss::Absent)?;
     let mut app = App::new(project, "Python", origin);
     let extras = describe(&mut app);
+    check_werkzeug(&mut app);
     let has_no_server = app.web.command.is_empty() && app.declared.processes.is_empty();
     let is_site = has_no_server && is_mkdocs_site(project);
     if has_no_server && !is_site {
@@ -75,8 +76,17 @@ pub(super) fn habits(app: &mut App<'_>) -> bool {
     let is_python = manifest(&app.project).is_some();
     if is_python {
         describe(app);
+        check_werkzeug(app);
     }
     is_python
+}
+
+/// These versions of Flask accept any Werkzeug, and fail to import with version 3.
+fn check_werkzeug(app: &mut App<'_>) {
+    let is_old = matches(r"(?i)^flask *== *2\.([01]\.|2\.[0-4]\b)", &app.dependencies);
+    if is_old && !app.depends_on("werkzeug") {
+        app.draft.check_code("this Flask does not start with Werkzeug 3: require `werkzeug<3`");
+    }
 }
 
 /// Whether the project installs MkDocs for a site, and not just for a library's manual.
