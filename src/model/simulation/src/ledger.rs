@@ -148,7 +148,7 @@ impl Ledger {
         for agent in agents {
             let runs = agent.instances_of(&request.deployment).iter().any(|one| one.has_data);
             if agent.name == request.to {
-                // Nobody empties the directory of an instance that they see running.
+                // Nobody empties the directory of an instance that has not stopped.
                 let directory = agent.disk.entry(request.deployment.clone()).or_default();
                 directory.has_rows = request.data == MovedData::Copied || runs && stays;
                 homes.present.insert(agent.number);

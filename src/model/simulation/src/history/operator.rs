@@ -31,10 +31,7 @@ use swell_values::{
 };
 
 use super::{History, Step, settings::set_secret};
-use crate::{
-    agent::{Agent, Workload},
-    state,
-};
+use crate::{agent::Agent, state};
 
 /// The most remedies that one deployment may need. A history can pile up many troubles: a freeze,
 /// a lost target, a failed migration and a restore each take a step or two.
@@ -331,7 +328,11 @@ impl History {
                 let Some(agent) = self.agents.iter_mut().find(|agent| agent.name == *name) else {
                     return Ok(false);
                 };
-                let has_healed = agent.workloads.get_mut(deployment).is_some_and(Workload::heal);
+                // The advice for an accessory may be about an instance of its application.
+                let mut has_healed = false;
+                for workload in agent.workloads.values_mut() {
+                    has_healed |= workload.heal();
+                }
                 Ok(!std::mem::replace(&mut agent.is_repaired, true) || has_healed)
             }
             Outside::SeparateTargets => self.end_protection().map(|()| true),

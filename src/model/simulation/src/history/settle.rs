@@ -3,10 +3,14 @@
 
 use roaring::RoaringBitmap;
 use swell_records::{
-    command::{Action, ClusterAction},
+    change::Change,
+    command::{Action, ClusterAction, Command},
+    data::DataAction,
     fleet::{EnvironmentAction, FleetAction},
     rollout::{RolloutAction, RolloutState},
+    tables::MemoryTables,
 };
+use swell_rules::context::Applied;
 use swell_values::ids::ReleaseId;
 
 use super::{History, Step};
@@ -19,10 +23,16 @@ const IDLE_WAITS: [u64; 8] = [0, 0, 10_000, 30_000, 70_000, 200_000, 700_000, 4_
 /// The most rounds that the cluster may need to come to rest.
 const ROUNDS_MAX: usize = 1000;
 
-/// Whether `action` may recur for ever in a cluster that is at rest.
-pub(super) fn only_marks_time(action: &Action) -> bool {
+/// Whether `command` may recur for ever in a cluster that is at rest.
+pub(super) fn only_marks_time(tables: &MemoryTables, command: &Command, applied: &Applied) -> bool {
+    // A cluster that has adopted a time in the future sees it pass only through commands. So its
+    // leader keeps asking whether a snapshot is due, until the wall clock has caught up.
+    if let Action::Data(DataAction::Advance { .. }) = command.action {
+        let has_stepped = applied.changes.iter().any(|it| matches!(it, Change::Volume(_)));
+        return !has_stepped && command.at < state::cluster(tables).clock.now;
+    }
     matches!(
-        action,
+        command.action,
         Action::Cluster(ClusterAction::ConfirmTime)
             | Action::Rollout(RolloutAction::RecordElapsed { .. })
             | Action::Environment(EnvironmentAction::Heal { .. })
