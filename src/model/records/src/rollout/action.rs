@@ -123,8 +123,9 @@ pub enum RolloutAction {
     /// current step. Rejected if `after` is not the latest round.
     BeginRound { rollout: RolloutId, after: u32 },
     /// Takes a step of the watch, also after the rollout has ended: `rollout.withdrawn`,
-    /// `rollout.withdrawal-ended`, `rollout.watch-alerted`, `rollout.watch-failed`,
-    /// `rollout.probation-ended`. Rejected unless the watch has taken `after` steps.
+    /// `rollout.targets-reverted`, `rollout.withdrawal-ended`, `rollout.watch-alerted`,
+    /// `rollout.watch-failed`, `rollout.probation-ended`. Rejected unless the watch has taken
+    /// `after` steps.
     Watch {
         rollout: RolloutId,
         #[serde(default)]
