@@ -299,7 +299,8 @@ impl History {
     /// Notes what an applied command means for the machines and for the rest of the history.
     fn remember(&mut self, command: &Command, applied: &Applied) {
         self.applied += 1;
-        self.progress += usize::from(!settle::only_marks_time(&self.world.tables, command, applied));
+        self.progress +=
+            usize::from(!settle::only_marks_time(&self.world.tables, command, applied));
         self.kinds.insert(kind_of(&command.action));
         self.asleep.wake(&self.world.tables, &applied.changes);
         self.note_traffic(command, applied);
