@@ -255,6 +255,7 @@ fn invariants_hold_in_every_history_and_everything_ends() {
     // A few faults and commands are so rare that only a run of many histories reaches them.
     let most = if count >= MANY { 0 } else { 2 };
     let never = commands::never_applied(&seen.kinds);
+    println!("not applied: {never:?}");
     assert!(count < HISTORIES || never.len() <= most, "commands never applied: {never:?}");
     let excused = commands::needlessly_excused(&seen.kinds);
     assert!(excused.is_empty(), "take these off the list of commands not simulated: {excused:?}");

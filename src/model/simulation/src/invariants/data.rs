@@ -22,7 +22,13 @@ impl Checks {
             let is_kept = volume.is_some_and(|volume| {
                 volume.snapshot(*number).is_some() || volume.own().any(|it| it.number > *number)
             });
-            if !is_kept && !is_meant {
+            // The command that finds a snapshot damaged may also expire it.
+            let is_damaged = matches!(
+                &command.action,
+                Action::Data(DataAction::RecordDamage { volume, snapshot, .. })
+                    if volume.id == *id && snapshot == number
+            );
+            if !is_kept && !is_meant && !is_damaged {
                 return Err(format!("23: the newest snapshot of {id}, {number}, is gone"));
             }
         }
