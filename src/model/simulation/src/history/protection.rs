@@ -60,9 +60,15 @@ impl History {
         })?;
         let pipeline = self.pipelines[0].clone();
         let Some(release) = self.push_quietly(&pipeline)? else { return Ok(()) };
-        for environment in ["staging", "production"] {
-            self.start(name(environment), release.clone(), Purpose::Deploy)?;
+        self.start(name("staging"), release.clone(), Purpose::Deploy)?;
+        // Production refuses the release until this deploy ends, and waits only just after it.
+        for _ in 0..60 {
+            if self.open_rollouts().is_empty() {
+                break;
+            }
+            self.calm_round()?;
         }
+        self.start(name("production"), release, Purpose::Deploy)?;
         self.come_to_rest()
     }
 
