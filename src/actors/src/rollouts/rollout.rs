@@ -175,7 +175,10 @@ impl RolloutReconciler {
         }
 
         if let Some(WaitReason::Blocked(
-            BlockReason::Accessory { .. } | BlockReason::Snapshot { .. },
+            BlockReason::Accessory { .. }
+            | BlockReason::Snapshot { .. }
+            | BlockReason::Rehearsal
+            | BlockReason::RehearsalDoubts,
         )) = decision.waits_for
         {
             return Ok(Step::Wait(Requeue::After(PLAN_AGAIN_AFTER)));

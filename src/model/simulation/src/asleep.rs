@@ -80,10 +80,11 @@ impl Asleep {
 /// Whether the actor decides again after a moment, because it waits for something that no change
 /// of its own inputs announces.
 fn is_polled(decision: &Next) -> bool {
-    use BlockReason::{Accessory, Planning, Promotion, Snapshot};
+    use BlockReason::{Accessory, Planning, Promotion, Rehearsal, RehearsalDoubts, Snapshot};
+    let Some(WaitReason::Blocked(reason)) = &decision.waits_for else { return false };
     matches!(
-        decision.waits_for,
-        Some(WaitReason::Blocked(Planning | Accessory { .. } | Promotion(_) | Snapshot { .. }))
+        reason,
+        Planning | Accessory { .. } | Promotion(_) | Snapshot { .. } | Rehearsal | RehearsalDoubts
     )
 }
 
