@@ -310,7 +310,8 @@ fn attach_sql(draft: &mut Draft, web: &mut Service, evidence: &Evidence<'_>) {
     }
     let is_nameless = urls.is_empty() && prefix.is_none();
     if declared.is_none() && (matches("^(sqlite|file)", example) || is_nameless) {
-        let note = "the project has a client for a database server, but its default settings name none";
+        let note =
+            "the project has a client for a database server, but its default settings name none";
         return draft.check(format!("{note}; if it needs one, add an accessory"));
     }
 

@@ -558,7 +558,9 @@ impl Workload {
     /// Stops the instances to which gateways no longer route.
     fn depart(&mut self, host: &mut Host<'_>) {
         let may_stop = |instance: &Instance| instance.is_leaving() && instance.is_confirmed;
-        if !self.instances.iter().any(may_stop) || host.random.chance(50) {
+        // During a switch, an agent looks for idle instances ten times a second.
+        let is_quick = !host.faults && self.desired.as_ref().is_some_and(|it| it.switch.is_some());
+        if !self.instances.iter().any(may_stop) || !is_quick && host.random.chance(50) {
             return;
         }
         for gone in self.instances.extract_if(.., |instance| may_stop(instance)) {
