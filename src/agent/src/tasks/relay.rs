@@ -58,7 +58,7 @@ impl<'c> Relay<'c> {
         }
     }
 
-    /// Ends rows with the errors of a failed command, or with a gap if the spool has `dropped` some.
+    /// Ends rows with a failed command's errors, or with a gap if the spool has `dropped` some.
     pub fn finish(self, has_succeeded: bool, dropped: u64) {
         let Some(errors) = self.errors else { return };
         self.console.output.send_modify(|output| {

@@ -151,6 +151,7 @@ fn machines_reach_only_what_is_listed_here() {
         "GET /v1/artifacts/{digest}/content",
         "GET /v1/artifacts/{digest}/manifest",
         "GET /v1/whoami",
+        "POST /v1/agents/clones/{pipeline}/{environment}/{id}/{step}",
         "POST /v1/agents/logs/{ticket}",
         "POST /v1/agents/patches/{digest}",
         "POST /v1/agents/tasks/{id}/{attempt}/{step}",

@@ -38,6 +38,7 @@ pub(super) struct Networks {
 }
 
 impl Networks {
+    /// A hub that has no members yet. `target` is the address of the real machine.
     pub fn create(target: IpAddr) -> io::Result<Self> {
         let hub = Hub::create()?;
         Ok(Self {

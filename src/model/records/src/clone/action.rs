@@ -6,9 +6,11 @@ use swell_values::{
     units::Millis,
 };
 
-use super::{obstacle::Obstacle, rehearsal::Findings, state::CloneKey};
+use super::state::CloneKey;
 use crate::{
     data::{Moment, VolumeKey},
+    obstacle::Obstacle,
+    rehearsal::Findings,
     task::Input,
 };
 

@@ -3,10 +3,9 @@
 use serde::{Deserialize, Serialize};
 use swell_values::{
     ids::{BuildId, CloneId, DeploymentId, ReleaseId, RolloutId, TaskId},
-    units::{Millis, Timestamp},
+    units::Timestamp,
 };
 
-use super::obstacle::Obstacle;
 use crate::{
     data::{Home, Source, VolumeKey},
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, TablesError},
@@ -111,25 +110,4 @@ impl Record for DataClone {
     fn key(&self) -> Key {
         self.key.key()
     }
-}
-
-/// The last attempt to start a volume's backup in a clone.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackupTest {
-    pub snapshot: u64,
-    /// When it ended.
-    pub at: Timestamp,
-    pub outcome: TestOutcome,
-}
-
-/// How a [`BackupTest`] ended.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum TestOutcome {
-    /// The data was restored, and its services were healthy after this time.
-    Healthy(Millis),
-    /// The data could not be restored, or a service did not start on it.
-    Failed(String),
-    /// The test says nothing about the backup.
-    Untested(Obstacle),
 }

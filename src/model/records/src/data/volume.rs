@@ -64,7 +64,7 @@ pub struct Volume {
     pub comparison: Option<Box<Comparison>>,
     /// The last attempt to start its backup in a clone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub test: Option<crate::clone::BackupTest>,
+    pub test: Option<crate::backup_test::BackupTest>,
     /// The running restore or move, or else the most recent one.
     pub transfer: Option<Transfer>,
     /// Targets that a move has left after a final snapshot. Their files hold nothing else.

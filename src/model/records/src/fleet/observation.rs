@@ -221,7 +221,7 @@ pub struct Report {
     pub failure: Option<TargetFailure>,
     /// The stage of a switch that the target was given, once it has done its part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub switch: Option<crate::rollout::switch::SwitchStep>,
+    pub switch: Option<crate::switch_step::SwitchStep>,
 }
 
 /// The longest text of a failure that state keeps, in bytes.

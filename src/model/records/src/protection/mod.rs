@@ -9,7 +9,6 @@ pub use self::{
     action::ProtectionAction,
     admission::{Admissions, Lineage},
     rejection::ProtectionRejection,
-    state::{
-        Authors, Clearance, FreezeWindow, Loss, Period, Promotion, Protection, Sharing, Statement,
-    },
+    state::{Authors, Clearance, FreezeWindow, Loss, Period, Promotion, Protection, Sharing},
 };
+pub use crate::statement::Statement;

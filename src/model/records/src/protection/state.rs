@@ -9,6 +9,8 @@ use swell_values::{
     units::{Millis, Timestamp},
 };
 
+use crate::statement::Statement;
+
 /// The requirements that a release must meet to enter an environment. Only an administrator can set
 /// them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -114,14 +116,6 @@ impl Authors {
     }
 }
 
-/// A person's recorded decision: an approval, an override or a hold.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Statement {
-    pub by: Principal,
-    pub why: Option<String>,
-    pub at: Timestamp,
-}
-
 /// The requirements of its environment that a rollout has met. A clearance belongs to one rollout
 /// of one release, so every change must meet the requirements again.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -168,7 +162,7 @@ pub struct Clearance {
     pub allows_data_loss: bool,
     /// None for a deploy without a migration, and before its rehearsal has begun.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub rehearsal: Option<Box<crate::clone::Rehearsal>>,
+    pub rehearsal: Option<Box<crate::rehearsal::Rehearsal>>,
     /// Whether the rollout ends after its rehearsal.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_rehearses: bool,

@@ -17,10 +17,10 @@ use swell_records::{
 use swell_values::units::Millis;
 
 use super::{
-    outage::{fails_most, is_down},
     plan::{PlanInput, steps::set_steps},
     processes::is_baking,
 };
+use crate::workload::outage::{fails_most, is_down};
 
 /// The most targets of an environment whose bakes follow its traffic.
 const SMALL_TARGETS_MAX: u32 = 3;

@@ -11,7 +11,6 @@
 //! - `shared_failure`: failures that the old release has too
 //! - `migration`: what a rollout's migration did, and the snapshots before it
 //! - `switch`: stopping the old release before a migration that it would not survive
-//! - `outage`: whether the running release serves hardly anybody
 //! - `repeat`: how often a disturbed step begins again
 //! - `blame`: whether the release or its machines are at fault
 //! - `watch`: comparing with the time before the rollout, and testing a release by withdrawal
@@ -30,7 +29,6 @@ pub mod checks;
 pub mod decide;
 pub(crate) mod healing;
 pub mod migration;
-pub(crate) mod outage;
 pub mod past_release;
 pub mod plan;
 pub mod planning;

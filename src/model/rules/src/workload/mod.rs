@@ -2,6 +2,7 @@
 //!
 //! - `placement`: on which targets each service runs, and how often
 //! - `reported`: how many instances of each service the targets have
+//! - `outage`: whether the running release serves hardly anybody
 //! - `assignment`: the desired state of a target
 //! - `reconcile`: which instances are replaced next, and why
 //! - `precedence`: which activity of a deployment may go on
@@ -24,6 +25,7 @@ pub mod data_at_risk;
 pub(crate) mod fence;
 pub mod flag;
 pub(crate) mod labels;
+pub(crate) mod outage;
 pub mod placement;
 pub mod port_leases;
 pub(crate) mod precedence;

@@ -61,9 +61,7 @@ fn is_approved(history: &History, id: RolloutId) -> Check {
 /// Invariant 25: a deploy starts only in the way that its rehearsal allows.
 fn follows_findings(history: &History, id: RolloutId) -> Check {
     let rollout = history.rollout(id);
-    let (Some(rehearsal), Some(_)) = (&rollout.clearance.rehearsal, rollout.started_at) else {
-        return Ok(());
-    };
+    let Some(rehearsal) = &rollout.clearance.rehearsal else { return Ok(()) };
     let is_allowed = rehearsal.outcome.as_ref().is_some_and(|outcome| {
         let findings = &outcome.findings;
         findings.new.failed == 0
@@ -71,7 +69,7 @@ fn follows_findings(history: &History, id: RolloutId) -> Check {
             && (findings.lock.is_none() || outcome.accepted.is_some())
             && (findings.old.failed > 0) == (rollout.settings.unsplit == Some(Unsplit::Switch))
     });
-    if is_allowed && !rollout.clearance.only_rehearses {
+    if rollout.started_at.is_none() || is_allowed && !rollout.clearance.only_rehearses {
         return Ok(());
     }
     Err(format!("25: {id} has started after {rehearsal:?}"))

@@ -21,7 +21,7 @@ use super::{
     conclusion::Conclusion,
     traffic::{TrafficReading, assess},
 };
-use crate::rollout::{outage::OUTAGE_ERRORS_MIN, watch::obstacle::Case};
+use crate::{rollout::watch::obstacle::Case, workload::outage::OUTAGE_ERRORS_MIN};
 
 /// The fewest requests with which a release can show that it ends an outage.
 const FIX_REQUESTS_MIN: u64 = 5;

@@ -22,8 +22,8 @@ use super::{
 };
 use crate::{
     monitoring::failure_rise::is_elevated,
-    rollout::{outage::crashing, warm::is_warm_enough},
-    workload::reported::Reported,
+    rollout::warm::is_warm_enough,
+    workload::{outage::crashing, reported::Reported},
 };
 
 /// A release that stays down for this long without any load is not merely overloaded.

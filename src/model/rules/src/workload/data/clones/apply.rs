@@ -26,9 +26,9 @@ use swell_values::{
 use super::{backups, record, rehearsal, sources};
 use crate::{
     context::Context,
-    rollout::outage,
     workload::{
         data::{jobs, plan},
+        outage,
         task::{self, decide::STARTED_WITHIN},
     },
 };

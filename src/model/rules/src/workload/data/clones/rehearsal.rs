@@ -30,13 +30,13 @@ use super::{
 };
 use crate::{
     context::{Context, Draft},
-    rollout::outage,
     workload::{
         data::{
             comparison::names_outside_database,
             plan::{holds_schema, is_sql},
             volumes::{read_release, volumes_for},
         },
+        outage,
         task::lifecycle::{needs_migration, task_of_gate},
     },
 };

@@ -10,10 +10,10 @@ use swell_values::{
     units::{Millis, Timestamp},
 };
 
-use super::obstacle::Obstacle;
 use crate::{
     data::Home,
-    protection::Statement,
+    obstacle::Obstacle,
+    statement::Statement,
     task::{Effect, TaskExit},
 };
 

@@ -12,7 +12,7 @@ use swell_records::{
 use crate::workload::reported::Reported;
 
 /// The fewest failed requests that can show an outage.
-pub(super) const OUTAGE_ERRORS_MIN: u64 = 5;
+pub(crate) const OUTAGE_ERRORS_MIN: u64 = 5;
 /// The fewest restarts of a target's instances that show a crash loop.
 const CRASHES_MIN: u32 = 2;
 
@@ -26,7 +26,7 @@ pub(crate) fn is_failing<T: ReadTables>(
 }
 
 /// Whether most of the `recent` requests have failed.
-pub(super) fn fails_most(recent: Option<LastMinute>) -> bool {
+pub(crate) fn fails_most(recent: Option<LastMinute>) -> bool {
     let rate = recent.map(|minute| minute.serving);
     rate.is_some_and(|rate| rate.errors >= OUTAGE_ERRORS_MIN && rate.share() > 0.5)
 }
@@ -34,7 +34,7 @@ pub(super) fn fails_most(recent: Option<LastMinute>) -> bool {
 /// Whether no instance of the stable release's HTTP services serves, or of any service if it has
 /// none of those. While most requests fail, an instance that keeps crashing does not count, because
 /// it only seems to serve between its crashes.
-pub(super) fn is_down<T: ReadTables>(
+pub(crate) fn is_down<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     recent: Option<LastMinute>,
@@ -74,7 +74,7 @@ fn count_serving<T: ReadTables>(
 }
 
 /// The `targets` whose instances have been restarted again and again.
-pub(super) fn crashing<T: ReadTables>(
+pub(crate) fn crashing<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     targets: &RoaringBitmap,
