@@ -38,7 +38,7 @@ const MADE_UP: &str = r"(?i)\A(mock|fake|dummy|placeholder)[_-]|\Ayour[_-][\w-]*
 /// The documents that tell people how to set up the project.
 const GUIDES: &str = r"\A[^/]+\.md\z";
 /// Those of them that are for its developers.
-const FOR_DEVELOPERS: &str = "(?i)CONTRIB|CHANGE|DEVELOP|RELEAS|AGENTS|CLAUDE|TEST";
+const FOR_DEVELOPERS: &str = "(?i)CONTRIB|CHANGE|DEVELOP|RELEASE|RELEASING|TEST";
 /// Variables that Groundswell, a shell or another platform sets, or that configure Docker itself.
 const NOT_OURS: &str =
     "^(PORT|HOME|PATH|USER|PWD|CI|DYNO|HOSTNAME|(SWELL|COMPOSE|DOCKER|HEROKU|BUNDLE)_.*)$";

@@ -139,7 +139,7 @@ async fn opened_data_reaches_standard_output_unaltered() {
 async fn opened_data_that_is_incomplete_or_masked_is_a_failure() {
     let skipped = vec![json!({ "data": "", "skipped": 9, "next": 9, "ended": true })];
     let cut_off = vec![json!({ "data": "", "ended": true, "cut_off": true })];
-    let masked = vec![page("1,[masked s", 11, false), page("ecret]\n", 18, true)];
+    let masked = vec![page("1,[masked ", 10, false), page("secret]\n", 18, true)];
     for (pages, text) in [(skipped, "are lost"), (cut_off, "are lost"), (masked, "was masked")] {
         let (said, _) = open(pages).await;
         assert_eq!(said.exit, Exit::Failed, "{said:?}");
