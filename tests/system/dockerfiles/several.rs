@@ -8,7 +8,7 @@ const FILE: &str = "
 build = 'web'
 files.'web/site.conf' = '/etc/nginx/conf.d/default.conf'
 # This probe passes only once the API serves.
-health = { http = '/cgi-bin/state', interval = '200ms', min_healthy = '0s' }
+health = { http = '/cgi-bin/state', interval = '200ms', timeout = '5s', min_healthy = '0s' }
 stop.drain = '2s'
 
 [service.api]
