@@ -11,16 +11,25 @@ use swell_records::{
     task::{Effect, TaskExit, TaskRun, Trigger},
 };
 use swell_rules::workload::data::clones::orders_for;
-use swell_values::{principal::Principal, units::Millis};
+use swell_values::{check::Check, principal::Principal, units::Millis};
 
 use super::{History, Step};
-use crate::state;
+use crate::{plant::Plant, state};
 
 /// A migration of two seconds, after which both releases work.
 fn harmless() -> Findings {
     let migration = MigrationTrial { took: Millis(2000), effect: Effect::Changed, failure: None };
     let works = ReleaseTrial { start: Some(Millis(3000)), ..ReleaseTrial::default() };
     Findings { migration: Some(migration), old: works.clone(), new: works, ..Findings::default() }
+}
+
+/// What becomes of rehearsals once the faults have stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    Harmless,
+    BreaksOld,
+    BreaksNew,
+    Hangs,
 }
 
 impl History {
@@ -36,7 +45,7 @@ impl History {
     }
 
     fn work_on_clone(&mut self, agent: usize, clone: &DataClone) -> Step {
-        if self.faults && self.random.chance(10) {
+        if self.fate == Fate::Hangs || self.faults && self.random.chance(10) {
             self.note("clone hung");
             self.hung_clones.insert(clone.key.clone());
         }
@@ -69,7 +78,8 @@ impl History {
 
     fn draw_findings(&mut self) -> Box<Findings> {
         let mut findings = Box::new(harmless());
-        findings.old.failed = u32::from(self.migrations_break);
+        findings.old.failed = u32::from(self.fate == Fate::BreaksOld);
+        findings.new.failed = u32::from(self.fate == Fate::BreaksNew);
         if !self.faults {
             return findings;
         }
@@ -99,8 +109,7 @@ impl History {
         self.attempt("data opened", CloneAction::Open(request))
     }
 
-    /// Deploys a migration, and gives it time to reach its rehearsal or its switch. A rogue actor
-    /// tries to begin the rehearsal at once.
+    /// Deploys a migration, and gives it time to reach its rehearsal or its switch.
     pub(super) fn deploy_migration(&mut self) -> Step {
         let mut deployments = state::deployments(&self.world.tables);
         deployments.retain(|it| self.is_rehearsed(it));
@@ -121,13 +130,17 @@ impl History {
             options,
         })?;
 
-        if let Some(rollout) = Deployment::load(&self.world.tables, &deployment.id()).unwrap().next
-        {
-            let mut command = self.command(RolloutAction::Rehearse { rollout });
-            command.principal = Principal::system("rogue");
-            self.propose(command)?;
-        }
+        self.rehearse_at_once(deployment)?;
         (0..self.random.below(20)).try_for_each(|_| self.calm_round())
+    }
+
+    /// Lets a rogue actor begin the rehearsal of a deploy, whatever that waits for.
+    fn rehearse_at_once(&mut self, deployment: &Deployment) -> Step {
+        let next = Deployment::load(&self.world.tables, &deployment.id()).unwrap().next;
+        let Some(rollout) = next else { return Ok(()) };
+        let mut command = self.command(RolloutAction::Rehearse { rollout });
+        command.principal = Principal::system("rogue");
+        self.propose(command).map(drop)
     }
 
     fn is_rehearsed(&self, deployment: &Deployment) -> bool {
@@ -137,19 +150,25 @@ impl History {
             && (self.has_data(pipeline) || self.has_accessory(pipeline))
     }
 
-    /// Deploys a migration that breaks the old release of a `healthy` deployment. A switch that
-    /// begins must succeed.
-    pub(super) fn switch_without_faults(&mut self, mut healthy: Vec<Deployment>) -> Step {
+    /// Deploys a troublesome migration to a `healthy` deployment. A switch that begins must
+    /// succeed.
+    pub(super) fn rehearse_without_faults(&mut self, mut healthy: Vec<Deployment>) -> Step {
         healthy.retain(|it| self.is_rehearsed(it));
         let Some(deployment) = self.random.pick(&healthy) else { return Ok(()) };
         let Some(release) = self.push_quietly(&deployment.pipeline)? else { return Ok(()) };
-        self.migrations_break = true;
+        let fates = [Fate::BreaksOld, Fate::BreaksOld, Fate::BreaksNew, Fate::Hangs];
+        self.fate = *self.random.pick(&fates).unwrap();
+        if self.plant == Some(Plant::Removed(Check::RehearsalAfterApproval)) {
+            self.require_approval(deployment.environment.clone())?;
+        }
         self.person(state::start(
             deployment.environment.clone(),
             release.clone(),
             Purpose::Deploy,
         ))?;
+        self.rehearse_at_once(deployment)?;
         self.come_to_rest()?;
+        self.outwait_clones()?;
 
         let heads = state::rollout_heads(&self.world.tables);
         let switches = heads.filter(|it| it.settings.unsplit == Some(Unsplit::Switch));
@@ -159,7 +178,7 @@ impl History {
             Some(state) => return Err(format!("26: a switch without faults is {state}")),
             None => {}
         }
-        self.migrations_break = false;
+        self.fate = Fate::Harmless;
         self.follow_remedies()
     }
 
@@ -168,7 +187,7 @@ impl History {
         let Trigger::Rollout { rollout, .. } = run.trigger else { return Ok(()) };
         let rollout = self.rollout(rollout);
         let is_switch = rollout.settings.unsplit == Some(Unsplit::Switch);
-        if !self.migrations_break || !is_switch || !run.is_migration() {
+        if self.fate != Fate::BreaksOld || !is_switch || !run.is_migration() {
             return Ok(());
         }
         let members = self.members(&rollout.environment);
@@ -192,6 +211,7 @@ impl History {
             clones.any(|clone| history.hung_clones.contains(&clone.key))
         };
         if is_hung(self) {
+            self.fate = Fate::Harmless;
             self.world.now.0 += 2 * 86_400_000;
             (0..3).try_for_each(|_| self.calm_round())?;
         }

@@ -38,7 +38,7 @@ impl History {
             self.come_to_rest()?;
         }
         if self.has(Feature::Migrations) {
-            self.switch_without_faults(self.healthy_deployments())?;
+            self.rehearse_without_faults(self.healthy_deployments())?;
         }
         if self.has(Feature::Data) || self.has(Feature::Accessory) {
             self.move_to_free_target(&self.healthy_deployments())?;

@@ -148,8 +148,7 @@ pub struct History {
     migrations_are_idempotent: bool,
     /// Whether every job of an agent fails, although the faults have stopped.
     snapshots_fail: bool,
-    /// Whether migrations break the old release, although the faults have stopped.
-    migrations_break: bool,
+    fate: clones::Fate,
     /// The clones whose agents never report.
     hung_clones: BTreeSet<CloneKey>,
 }

@@ -6,7 +6,7 @@ use swell_records::{
     rollout::Purpose,
 };
 use swell_values::{
-    ids::RolloutId,
+    ids::{EnvironmentName, RolloutId},
     principal::{Principal, Role},
     testing::name,
     units::Millis,
@@ -70,6 +70,12 @@ impl History {
         }
         self.start(name("production"), release, Purpose::Deploy)?;
         self.come_to_rest()
+    }
+
+    pub(super) fn require_approval(&mut self, environment: EnvironmentName) -> Step {
+        let protection = Protection { approvals: 1, ..open_to_ada() };
+        let why = Some("because".to_owned());
+        self.person(ProtectionAction::Protect { environment, protection, why }).map(drop)
     }
 
     fn draw_protection(&mut self) -> Protection {

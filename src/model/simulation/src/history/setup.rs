@@ -215,7 +215,7 @@ impl History {
             },
             data_grows: seed % 13 < 4,
             snapshots_fail: false,
-            migrations_break: false,
+            fate: super::clones::Fate::Harmless,
             hung_clones: BTreeSet::new(),
             migrations_are_idempotent: seed % 17 < 4,
             features,
