@@ -9,7 +9,7 @@ use crate::obstacle::Obstacle;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupTest {
     pub snapshot: u64,
-    /// When it ended.
+    /// The end of the attempt, from which the time until the next one counts.
     pub at: Timestamp,
     pub outcome: TestOutcome,
 }

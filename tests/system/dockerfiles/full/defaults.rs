@@ -85,7 +85,7 @@ fn facts(output: &str) -> Facts {
     facts
 }
 
-/// The names in the last column of the manual's table. A final `*` stands for any text.
+/// The names in the last column of the manual's table. A final `*` matches any text.
 fn listed_differences() -> Vec<String> {
     let page = fs::read_to_string(source("docs/reference/runtime.md")).unwrap();
     let section = page.split("### Differences from Docker").nth(1).unwrap();

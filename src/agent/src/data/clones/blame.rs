@@ -34,7 +34,7 @@ pub(super) struct Failure<'f> {
     pub part: Part,
     /// None for a request, and for a service that kept running.
     pub exit: Option<&'f TaskExit>,
-    /// What it printed.
+    /// Standard output and standard error, not yet masked.
     pub output: &'f str,
     pub has_tried_outside: bool,
     pub has_run_out_of_memory: bool,

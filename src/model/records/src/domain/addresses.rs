@@ -20,7 +20,7 @@ pub struct PublicAddresses {
 }
 
 impl PublicAddresses {
-    /// Stands for a service's name in `others`.
+    /// A placeholder for a service's name in `others`.
     pub const ANY_SERVICE: &str = "*";
 
     /// Whether no service has an address.
@@ -62,7 +62,7 @@ impl PublicAddresses {
         }
     }
 
-    /// The service whose address stands for that of `meant`. A worker, or a service behind a proxy,
+    /// The service whose address is used for `meant`. A worker, or a service behind a proxy,
     /// has the address of the deployment as a whole.
     fn subject<'n>(
         &'n self,

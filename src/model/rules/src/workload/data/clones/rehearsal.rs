@@ -188,7 +188,7 @@ fn clone_for<T: Tables>(
 }
 
 /// Prepares a clone for each environment to which `build` will probably bring a migration. The
-/// running release stands for the new one, which does not exist yet.
+/// running release's file decides, because the new release does not exist yet.
 pub(crate) fn prepare<T: Tables>(
     context: &mut Context<'_, T>,
     build: &Build,
